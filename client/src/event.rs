@@ -78,7 +78,8 @@ impl NewEvent {
         let id = convert::event_id("event.id", &wire.id)?;
         Ok(Self { kind: wire.r#type, id, metadata: wire.metadata, payload: wire.payload })
     }
-    pub(crate) fn into_wire(self, stream: String) -> v1::NewEvent {
+    #[doc(hidden)]
+    pub fn into_wire(self, stream: String) -> v1::NewEvent {
         v1::NewEvent {
             stream,
             id: convert::event_id_bytes(self.id),

@@ -2,8 +2,8 @@
 //! must result.
 //!
 //! Events of the workload carry no JSON. So the definitions count events and use their region and time.
-//! Definers in two regions declare the same version of a category, each with a small difference. Exactly one
-//! of the two definitions must then be in force in every region.
+//! Definers in two regions declare the same version of a category, each with a field of its own and a
+//! different statement for a shared field. Every region must then have both fields, and the later statement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,23 +11,39 @@ use anabranch_core::Dot;
 use anabranch_core::event::category;
 use serde_json::{Map, Value as Json, json};
 
-use crate::board;
 use crate::content::Name;
 use crate::evidence::Seen;
-use crate::said::{LEFT, SEATS};
+use crate::said::{LEFT, SEATS, SOLD};
 use crate::shape::Class;
 
 /// Type of the events that declare a definition.
 pub const KIND: &str = "DefinitionDeclared";
+/// Category whose aggregates have a field of every type that merges.
+pub const BOARD: &str = "board";
+/// Name of the field that is a list.
+pub const LIST: &str = "lines";
 /// Categories with aggregates. Operations change the aggregates of the first two; ordinary events change the
 /// others.
-pub const CATEGORIES: [&str; 5] = [board::CATEGORY, SEATS, "set", "made", "hop"];
+pub const CATEGORIES: [&str; 5] = [BOARD, SEATS, "set", "made", "hop"];
 /// Number of versions that a definer declares of each category.
 pub const VERSIONS: u32 = 3;
 
-/// Name of a flag that is never raised. Every second version of the categories with operations has this
-/// field.
+/// Name of a flag that every second version of the categories with operations has. The next version retires it.
 pub const SPARE: &str = "spare";
+
+/// Returns one field of every type that merges, except bounded counters.
+pub fn board_fields() -> Json {
+    json!({
+        "tally": "pn-counter", "low": "min", "high": "max", "title": "lww-register",
+        "choices": "mv-register", "seen": "g-set", "tags": "or-set", "open": "flag",
+        LIST: "list", "by": "map of pn-counter", "cart": "map of pn-counter, remove-wins",
+    })
+}
+
+/// Returns the name of the counter that only the declarations of one region have.
+pub fn own_field(home: u32) -> String {
+    format!("of_{home}")
+}
 
 /// Definition that a definer declares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,16 +75,18 @@ impl Declared {
 
     /// Returns true if operations, and no ordinary events, change the aggregates of this category.
     pub fn is_operated(self) -> bool {
-        [board::CATEGORY, SEATS].contains(&self.category)
+        [BOARD, SEATS].contains(&self.category)
     }
 
     /// Returns the definition as JSON.
     pub fn definition(self) -> Json {
+        let own = own_field(self.home);
         if self.is_operated() {
             let mut fields = match self.category {
-                SEATS => json!({ LEFT: "bounded-counter" }),
-                _ => board::fields(),
+                SEATS => json!({ LEFT: "bounded-counter", SOLD: "pn-counter" }),
+                _ => board_fields(),
             };
+            fields[&own] = "pn-counter".into();
             if self.has_more() {
                 fields[SPARE] = "flag".into();
             }
@@ -88,7 +106,9 @@ impl Declared {
             format!("home = {}", self.home),
             "turns += 1 when before != @region".into(),
             "before = @region".into(),
+            format!("{own} += 1"),
         ];
+        fields[&own] = "g-counter".into();
         if self.has_more() {
             fields["by"] = "map of g-counter".into();
             on.push("by[@region] += 1".into());
@@ -105,9 +125,11 @@ impl Declared {
 
     /// Computes the aggregates of the category, by stream, from the set of events alone.
     ///
-    /// `settled` has the position of each event that is final in the global order.
+    /// `merged` are all declarations of this version, of which this one is the latest. `settled` has the
+    /// position of each event that is final in the global order.
     pub fn fold<'a>(
         self,
+        merged: &[Self],
         seen: impl Iterator<Item = &'a Seen>,
         settled: &BTreeMap<&Dot, u64>,
     ) -> BTreeMap<&'a str, Map<String, Json>> {
@@ -115,8 +137,12 @@ impl Declared {
         for seen in seen.filter(|seen| category(&seen.stream) == self.category) {
             streams.entry(&seen.stream).or_default().push(seen);
         }
-        let folded =
-            |(stream, events): (_, Vec<&Seen>)| (stream, self.fold_stream(&events, settled));
+        let folded = |(stream, events): (_, Vec<&Seen>)| {
+            let mut fields = self.fold_stream(&events, settled);
+            let count = fields["events"].clone();
+            fields.extend(merged.iter().map(|one| (own_field(one.home), count.clone())));
+            (stream, fields)
+        };
         streams.into_iter().map(folded).collect()
     }
 
@@ -154,8 +180,8 @@ impl Declared {
         fields
     }
 
-    /// Returns the definition of a category that is in force, given the events that declare definitions.
-    pub fn that_counts<'a>(category: &str, seen: impl Iterator<Item = &'a Seen>) -> Option<Self> {
+    /// Returns the declarations of the highest version of a category, the latest last.
+    pub fn in_force<'a>(category: &str, seen: impl Iterator<Item = &'a Seen>) -> Vec<Self> {
         let declared = seen.filter_map(|seen| {
             let Name { writer, op, .. } = Name::of(seen.id);
             let declared = Self::of(writer, op).filter(|declared| declared.category == category)?;
@@ -165,9 +191,10 @@ impl Declared {
             }
             Some((declared.version, seen.stamp, &seen.dot, declared))
         });
-        declared
-            .max_by_key(|(version, stamp, dot, _)| (*version, *stamp, *dot))
-            .map(|found| found.3)
+        let mut all: Vec<_> = declared.collect();
+        all.sort();
+        let highest = all.last().map(|latest| latest.0);
+        all.into_iter().filter(|one| Some(one.0) == highest).map(|one| one.3).collect()
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anabranch_client::wire::FingerprintResponse;
 use anabranch_client::{Context, Dot, Event, EventId, Order, Origin, Place, Stamp};
 use anabranch_core::event::category;
+use anabranch_core::rights;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +55,11 @@ impl From<Event> for Seen {
         let intact = mark.is_some_and(|mark| {
             let content =
                 event.kind == shape::kind(id) && event.payload == content::payload(id, mark.size);
-            (content || says.is_some()) && event.metadata == shape::metadata(id, &mark)
+            let mut metadata = shape::metadata(id, &mark);
+            if event.kind == rights::EVENT_TYPE {
+                metadata.insert(rights::MARK.to_owned(), String::new());
+            }
+            (content || says.is_some()) && event.metadata == metadata
         });
         let place = match event.place {
             Place::Regional(place) | Place::Global(place) => place,

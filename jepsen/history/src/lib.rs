@@ -10,7 +10,6 @@
 //! The same crate judges simulated clusters and clusters of real processes. Every check takes O(n log n) and
 //! reads nothing but the [`Evidence`].
 
-pub mod board;
 mod case;
 pub mod checks;
 pub mod content;
@@ -20,6 +19,7 @@ mod excerpt;
 pub mod intervals;
 mod jsonl;
 pub mod ledger;
+pub mod meaning;
 pub mod note;
 pub mod observation;
 pub mod op;

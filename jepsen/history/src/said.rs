@@ -13,6 +13,7 @@ use anabranch_core::groups::{Outcome, Record};
 use anabranch_core::prepared::{ABORTED, COMMITTED, PREPARED};
 use anabranch_core::{RegionName, rights};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
 
 use crate::content::Name;
 use crate::shape::Class;
@@ -23,6 +24,8 @@ pub const HOMED: [&str; 2] = ["deed", "lease"];
 pub const SEATS: &str = "seats";
 /// Name of the bounded counter of these streams.
 pub const LEFT: &str = "left";
+/// Name of a counter that changes together with [`LEFT`].
+pub const SOLD: &str = "sold";
 /// Category whose events a consumer group handles.
 pub const CONSUMED: &str = "set";
 /// Type of the output of a consumer. The payload is the dot of the input.
@@ -93,9 +96,15 @@ impl Said {
         Self { kind: event.kind, payload }
     }
     /// Builds operations on an aggregate.
-    pub fn operations(operations: Vec<Operation>) -> Self {
-        let payload = Operations { operations, observed: None }.to_json();
+    pub fn operations(operations: Vec<Json>) -> Self {
+        let payload = json!({ "do": operations }).to_string();
         Self { kind: aggregate::EVENT_TYPE.to_owned(), payload }
+    }
+    /// Adds further operations after those of the event.
+    pub fn and(self, operations: impl IntoIterator<Item = Json>) -> Self {
+        let mut json = self.json();
+        json["do"].as_array_mut().expect("the event has operations").extend(operations);
+        Self { payload: json.to_string(), ..self }
     }
     /// Builds changes of the rights to the bounded counter [`LEFT`].
     pub fn rights(actions: impl IntoIterator<Item = Action>) -> Self {
@@ -124,13 +133,9 @@ impl Said {
     pub fn as_change(&self, stream: &str) -> Option<Change> {
         Change::read(stream, &self.kind, self.payload.as_bytes()).ok()
     }
-    /// Returns the operations in the event. Returns none for an event that changes rights.
-    pub fn as_operations(&self) -> Vec<Operation> {
-        if self.kind != aggregate::EVENT_TYPE {
-            return Vec::new();
-        }
-        let operations = Operations::from_json(self.payload.as_bytes());
-        operations.map(|all| all.operations).unwrap_or_default()
+    /// Returns the payload, or null if it is not JSON.
+    pub fn json(&self) -> Json {
+        serde_json::from_str(&self.payload).unwrap_or_default()
     }
     /// Returns the changes of rights in the event, in order: the region, and the amount that it gains or
     /// loses.

@@ -1,20 +1,21 @@
 //! Changers: clients that change aggregates by operations. They use every type of field and every kind of
-//! operation, and take back what others have done.
+//! operation, take back what others have done, and send some requests to two regions.
 
-use anabranch_core::aggregate::{Action, ElementId, Operation, Value};
-use anabranch_history::board::{CATEGORY, LIST};
+use anabranch_client::Operation;
+use anabranch_history::defined::{BOARD, LIST, SPARE, own_field};
 use anabranch_history::said::Said;
 use anabranch_history::shape::Class;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
+use crate::everywhere::Everywhere;
 use crate::home::Home;
 use crate::scribe::{Scribe, Wish};
 
 /// Number of streams whose aggregates are changed.
-const STREAMS: u32 = 2;
+const STREAMS: usize = 2;
 /// Words that serve as members of sets, values of registers and keys of maps.
 const WORDS: [&str; 4] = ["ash", "birch", "cedar", "dogwood"];
 
@@ -22,112 +23,146 @@ const WORDS: [&str; 4] = ["ash", "birch", "cedar", "dogwood"];
 pub(crate) async fn run(home: Home, nth: u32) {
     let number = Class::Changer.writer(home.number, nth);
     let client = home.client("changer", nth, false);
+    let elsewhere = Everywhere::new(&home, "retrying changer", nth);
     let rng = home.rng("changer", nth);
     let mut scribe = Scribe::new(home, number, client, false, rng);
+    let mut typists = [Typist::default(); STREAMS];
     while !scribe.home.stopped() {
-        let stream = format!("{CATEGORY}-{}", scribe.rng.random_range(0..STREAMS));
-        let of_list = scribe.rng.random_bool(0.4);
-        let mut operations = draw(&mut scribe.rng);
-        if of_list {
-            let list = list(&mut scribe, &stream).await;
-            let name = format!("{}.{}", scribe.home.name(), scribe.next_op());
-            operations.push(draw_of_list(&mut scribe.rng, &list, &name));
+        let board = scribe.rng.random_range(0..STREAMS);
+        let stream = format!("{BOARD}-{board}");
+        let mut said = Said::operations(Vec::new());
+        if scribe.rng.random_bool(0.6) {
+            said = edit_list(&mut scribe, &stream, &mut typists[board]).await.unwrap_or(said);
         }
-        scribe.append(Wish::new().tell(stream, Said::operations(operations))).await;
+        let operations = draw(&mut scribe.rng, scribe.home.number);
+        let wish = Wish::new().tell(stream, said.and(operations));
+        if scribe.rng.random_bool(0.1) {
+            scribe.append_twice(wish, &elsewhere).await;
+        } else {
+            scribe.append(wish).await;
+        }
         scribe.home.think(&mut scribe.rng).await;
     }
 }
 
-/// Returns the ids of the list's elements, as a node shows them. Returns none if the node does not answer.
-async fn list(scribe: &mut Scribe, stream: &str) -> Vec<ElementId> {
-    let home = &scribe.home;
-    let limit = scribe.home.plan.deadline;
-    let what = || format!("a read of the aggregate of {stream}");
-    let asked = scribe.client.aggregate(stream);
-    let shown = tokio::time::timeout(limit, asked.get());
-    let Some(Ok(Ok(shown))) = home.answer(scribe.number, limit, what, shown).await else {
-        return Vec::new();
+/// Returns an event that changes the list, as a node prepares it. Returns `None` if the node does not.
+async fn edit_list(scribe: &mut Scribe, stream: &str, typist: &mut Typist) -> Option<Said> {
+    let name = format!("{}.{}", scribe.home.name(), scribe.next_op());
+    let Scribe { home, client, rng, number, .. } = scribe;
+    let aggregate = client.aggregate(stream);
+    let prepare = async {
+        let shown = aggregate.get().await.ok()?;
+        let length = shown.value.get(LIST)?.as_array()?.len();
+        aggregate.operate([operation(typist.draw(rng, length, &name))]).event().await.ok()
     };
-    let elements = shown.value.get(LIST).and_then(Json::as_array).cloned().unwrap_or_default();
-    elements.iter().filter_map(|element| element["id"].as_str()?.parse().ok()).collect()
+    let limit = home.plan.deadline;
+    let what = || format!("a read of the aggregate of {stream}");
+    let prepared = home.answer(*number, limit, what, tokio::time::timeout(limit, prepare)).await;
+    let event = prepared?.ok()??.into_wire(stream.to_owned());
+    Some(Said { kind: event.r#type, payload: String::from_utf8(event.payload.into()).ok()? })
 }
 
-fn value(json: impl Into<Json>) -> Value {
-    let json: Json = json.into();
-    Value::from_json(&json.into()).expect("it is short")
+/// Converts the JSON of an operation for the client.
+pub(crate) fn operation(json: Json) -> Operation {
+    Operation::from_json(json.as_object().expect("an operation is an object").clone())
 }
 
-/// Returns one to three operations, each on a different field.
-fn draw(rng: &mut SmallRng) -> Vec<Operation> {
-    const FIELDS: [&str; 9] =
-        ["tally", "low", "high", "title", "choices", "seen", "tags", "open", "by"];
+/// Returns operations on one to three different fields, for a client of the region `home`. Some definitions
+/// lack some of these fields.
+pub(crate) fn draw(rng: &mut SmallRng, home: usize) -> Vec<Json> {
+    let own = own_field(home as u32);
+    let fields = [
+        "tally", "low", "high", "title", "choices", "seen", "tags", "open", "by", "cart", SPARE,
+        &own,
+    ];
     let count = rng.random_range(1..=3);
-    let fields: Vec<&str> = FIELDS.choose_multiple(rng, count).copied().collect();
+    let fields: Vec<&str> = fields.choose_multiple(rng, count).copied().collect();
     fields.into_iter().map(|field| draw_of(rng, field)).collect()
 }
 
-fn draw_of(rng: &mut SmallRng, field: &str) -> Operation {
+fn draw_of(rng: &mut SmallRng, field: &str) -> Json {
     let word = *WORDS.choose(rng).expect("not empty");
     let clears = field != "seen" && rng.random_bool(0.1);
     let takes_back = rng.random_bool(0.35);
     let by: i64 = rng.random_range(-4..=6);
-    let action = match field {
-        _ if clears => Action::Clear,
-        "tally" => Action::Increment(by.into()),
-        "low" | "high" => Action::Offer(value(by)),
-        "title" | "choices" => Action::Set(value(word)),
-        "tags" if takes_back => Action::Remove(value(word)),
-        "seen" | "tags" => Action::Add(value(word)),
-        "open" if takes_back => Action::Disable,
-        "open" => Action::Enable,
-        _ if takes_back => Action::RemoveKey,
-        _ => Action::Increment(by.into()),
+    let mut json = match field {
+        _ if clears => json!({ "do": "clear" }),
+        "low" | "high" => json!({ "do": "offer", "value": by }),
+        "title" | "choices" => json!({ "do": "set", "value": word }),
+        "tags" if takes_back => json!({ "do": "remove", "value": word }),
+        "seen" | "tags" => json!({ "do": "add", "value": word }),
+        "open" | SPARE if takes_back => json!({ "do": "disable" }),
+        "open" | SPARE => json!({ "do": "enable" }),
+        "by" | "cart" if takes_back => json!({ "do": "remove-key", "key": word }),
+        "by" | "cart" => json!({ "do": "increment", "by": by, "key": word }),
+        _ => json!({ "do": "increment", "by": by }),
     };
-    let key = (field == "by" && !clears).then(|| word.into());
-    Operation { field: field.to_owned(), key, action }
+    json["field"] = field.into();
+    json
 }
 
-/// Returns an operation that inserts an element at a random place of the list, deletes one, or clears the
-/// list.
-fn draw_of_list(rng: &mut SmallRng, list: &[ElementId], name: &str) -> Operation {
-    let at = rng.random_range(0..=list.len());
-    let action = match list.get(at) {
-        _ if rng.random_bool(0.05) => Action::Clear,
-        Some(element) if rng.random_bool(0.35) => Action::Delete(element.clone()),
-        before => Action::Insert {
-            after: at.checked_sub(1).map(|at| list[at].clone()),
-            before: before.cloned(),
-            value: value(name),
-        },
-    };
-    Operation { field: LIST.to_owned(), key: None, action }
+/// Editor of one list. It mostly inserts runs of elements where other regions do so too.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Typist {
+    /// Index at which the run grows backwards. Without one, it grows forwards at the end.
+    at: Option<usize>,
+}
+
+impl Typist {
+    /// Returns an operation on a list of `length` elements. A new value contains `name`.
+    pub(crate) fn draw(&mut self, rng: &mut SmallRng, length: usize, name: &str) -> Json {
+        let mut any = || rng.random_range(0..length.max(1));
+        let (at, to) = (any(), any());
+        if rng.random_bool(0.15) {
+            self.at = *[None, None, Some(0), Some(at)].choose(rng).expect("not empty");
+        }
+        let value = json!({ "text": name });
+        let member = ["text", "done"].choose(rng);
+        let mut json = match rng.random_range(0..100) {
+            0..2 => json!({ "do": "clear" }),
+            2..14 if length > 0 => json!({ "do": "delete", "at": at }),
+            14..26 if length > 0 => json!({ "do": "move", "at": at, "to": to }),
+            26..30 if length > 0 => json!({ "do": "update", "at": at, "value": value }),
+            30..38 if length > 0 => {
+                json!({ "do": "update", "at": at, "member": member, "value": name })
+            }
+            _ => match self.at {
+                Some(at) => json!({ "do": "insert", "at": at.min(length), "value": value }),
+                None => json!({ "do": "insert", "value": value }),
+            },
+        };
+        json["field"] = LIST.into();
+        json
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use anabranch_core::aggregate::Definition;
-    use anabranch_history::board::fields;
-    use serde_json::json;
+    use std::collections::BTreeSet;
+
+    use anabranch_core::aggregate::{Definition, Operation};
+    use anabranch_history::defined::board_fields;
 
     use super::*;
-    use std::collections::BTreeSet;
 
     #[test]
     fn every_operation_is_one_of_its_field_and_all_kinds_are_drawn() {
-        let definition = json!({ "category": CATEGORY, "version": 1, "fields": fields() });
+        let mut fields = board_fields();
+        (fields[SPARE], fields[own_field(0)]) = ("flag".into(), "pn-counter".into());
+        let definition = json!({ "category": BOARD, "version": 1, "fields": fields });
         let definition = Definition::from_json(&definition).unwrap();
         let mut rng = crate::dice::rng(1, "test", 0, 0);
         let mut drawn = BTreeSet::new();
-        let element: ElementId = "1/2@a.0".parse().unwrap();
+        let mut typist = Typist::default();
+        let name = |json: &Json| format!("{} {}", json["field"], json["do"]);
         for _ in 0..500 {
-            let mut operations = draw(&mut rng);
-            operations.push(draw_of_list(&mut rng, std::slice::from_ref(&element), "x"));
-            for operation in operations {
-                operation.check(&definition).unwrap();
-                drawn.insert((operation.field, operation.action.name()));
+            for json in draw(&mut rng, 0) {
+                drawn.insert(name(&json));
+                Operation::from_json(&json.into()).unwrap().check(&definition).unwrap();
             }
+            drawn.insert(name(&typist.draw(&mut rng, 3, "x")));
         }
-        // Nine fields can be cleared. The other operations of all fields together are 14.
-        assert_eq!(drawn.len(), 9 + 14, "{drawn:?}");
+        // Twelve fields can be cleared. The other operations of all fields together are 21.
+        assert_eq!(drawn.len(), 12 + 21, "{drawn:?}");
     }
 }

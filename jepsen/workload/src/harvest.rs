@@ -11,6 +11,7 @@ use anabranch_client::{
 };
 use anabranch_core::event::category;
 use anabranch_core::{Incarnation, RegionName, ShardId};
+use anabranch_history::checks::baskets::SHOPPED;
 use anabranch_history::defined::CATEGORIES;
 use anabranch_history::evidence::{
     Blame, Listed, ListedConflict, ListedRun, Part, Print, RegionRead, Seen, Selection, Served,
@@ -163,14 +164,14 @@ impl Nodes {
         Ok(prints)
     }
 
-    /// Asks every node for all aggregates that definers have defined.
+    /// Asks every node for all aggregates that definers and shoppers have defined.
     ///
     /// # Errors
     /// If a node does not answer.
     pub async fn served(&self) -> anyhow::Result<Vec<Served>> {
         let mut served = Vec::new();
         for Node { name, region, client, .. } in &self.nodes {
-            for category in CATEGORIES {
+            for category in CATEGORIES.into_iter().chain(SHOPPED) {
                 let asking = || format!("ask {name} for its aggregates of {category}");
                 let asked = timeout(PRINT_WAIT, aggregates(client, category));
                 let aggregates = asked.await.with_context(asking)?.with_context(asking)?;

@@ -4,7 +4,7 @@
 //! ```text
 //!  Plan::draw(seed) ─► Workload::start(.., home) ─► registers, transactors, collectors, hoppers,
 //!  Sites (whose sockets?) ─┘    one a region        producers, tellers, probers, definers,
-//!                                                   residents, spenders, changers,
+//!                                                   residents, spenders, changers, shoppers,
 //!                                                   consumers, sinks, erasers, churners, subscribers, surge
 //!                                                              │
 //!                                              ledger ◄────────┘      harvest: converge, read, prints
@@ -33,6 +33,7 @@ mod register;
 mod resident;
 mod revisions;
 mod scribe;
+mod shopper;
 mod sink;
 mod sites;
 mod spender;
@@ -219,6 +220,9 @@ fn writers(home: &Home, surging: watch::Receiver<bool>) -> JoinSet<()> {
     }
     for nth in 0..mix.erasers {
         writers.spawn(eraser::run(home.clone(), nth, mix.forgets));
+    }
+    for nth in 0..mix.shoppers {
+        writers.spawn(shopper::run(home.clone(), nth));
     }
     for nth in 0..mix.churners {
         writers.spawn(churner::run(home.clone(), nth));

@@ -38,6 +38,8 @@ pub struct Mix {
     pub consumers: u32,
     /// Clients that delete events. They have their own pace, too.
     pub erasers: u32,
+    /// Clients that change and delete aggregates, their definitions and their policies, at their own pace.
+    pub shoppers: u32,
     /// Clients that make garbage for purges, at their own pace.
     pub churners: u32,
     /// True if the erasers also name subjects, and forget them.
@@ -130,6 +132,7 @@ impl Plan {
             changers: 1,
             consumers: 0,
             erasers: 0,
+            shoppers: 0,
             churners: 0,
             forgets: false,
         };
@@ -173,6 +176,7 @@ impl Plan {
             changers: 1,
             consumers: 1,
             erasers: 0,
+            shoppers: 0,
             churners: 0,
             forgets: false,
         };
@@ -189,15 +193,23 @@ impl Plan {
         }
     }
 
-    /// Adds erasers, and leaves out the clients whose laws need every event.
+    /// Adds erasers and shoppers, and leaves out the clients whose laws need every event.
     pub fn deleting(self, regions: usize) -> Self {
-        let mix = Mix { registers: 1, collectors: 1, definers: 1, erasers: 1, ..Mix::default() };
+        let mix = Mix {
+            registers: 1,
+            collectors: 1,
+            definers: 1,
+            erasers: 1,
+            shoppers: 1,
+            ..Mix::default()
+        };
         Self { mix, subscribers: 0, ..self }.at_rate(15.0, regions)
     }
 
     /// Adds churners and consumers to a plan that deletes. The others write little, so that most of the log is garbage.
     pub fn purging(self, regions: usize) -> Self {
-        Self { mix: Mix { churners: 1, consumers: 1, ..self.mix }, ..self }.at_rate(6.0, regions)
+        Self { mix: Mix { churners: 1, consumers: 1, shoppers: 0, ..self.mix }, ..self }
+            .at_rate(6.0, regions)
     }
 
     /// Sets the pauses so that the whole cluster gets about `per_second` operations a second, and ten times

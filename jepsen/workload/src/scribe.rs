@@ -15,8 +15,9 @@ use anabranch_history::said::Said;
 use anabranch_history::shape;
 use rand::Rng;
 use rand::rngs::SmallRng;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+use crate::everywhere::Everywhere;
 use crate::home::Home;
 
 /// Number of retries after an unknown outcome. After that the outcome stays unknown.
@@ -166,6 +167,23 @@ impl Scribe {
         }
         self.settle(&sent, &told);
         (sent, told)
+    }
+
+    /// Appends, and at the same time sends a retry to another region. Often both regions write it.
+    pub(crate) async fn append_twice(&mut self, wish: Wish, clients: &Everywhere) -> Told {
+        let there = self.home.elsewhere(&mut self.rng);
+        let sent = self.begin(wish, true);
+        let client = clients.client(there);
+        let token = self.client.session().token();
+        client.session().replace(&token).expect("a token that was given is one");
+        let retry_key = sent.retry_key(&self.home.sites.regions()[there]);
+        let retry = timeout(WITHIN_REGIONS, self.send_again(client, &sent, retry_key));
+        let (mut told, _) = tokio::join!(biased; self.send(&sent), retry);
+        if !matches!(told.outcome, Outcome::Acknowledged(_)) {
+            told.outcome = Outcome::Unknown { why: "another region may have written it".into() };
+        }
+        self.settle(&sent, &told);
+        told
     }
 
     /// Names an append and records it. `roams` is true if the append may be sent to several regions.

@@ -1,14 +1,18 @@
 //! Spenders: clients that earn, spend and pass on rights to bounded counters that all regions share.
-//! Sometimes they make two spends at the same time that are too much together.
+//! Sometimes they make two spends at the same time that are too much together. Some earns reach two
+//! regions, and some requests also change other fields.
 
 use anabranch_core::RegionName;
 use anabranch_core::aggregate::Action;
+use anabranch_history::defined::SPARE;
 use anabranch_history::note::Refusal;
 use anabranch_history::op::Outcome;
-use anabranch_history::said::{SEATS, Said};
+use anabranch_history::said::{SEATS, SOLD, Said};
 use anabranch_history::shape::Class;
 use rand::Rng;
+use serde_json::json;
 
+use crate::everywhere::Everywhere;
 use crate::home::Home;
 use crate::scribe::{Scribe, Told, Wish};
 
@@ -22,6 +26,8 @@ const SECOND: u32 = 1 << 8;
 struct Spender {
     scribe: Scribe,
     second: Scribe,
+    /// Clients for retries in other regions.
+    elsewhere: Everywhere,
     /// Rights that the region should have left, according to its answers to this client.
     left: [u64; STREAMS],
 }
@@ -34,7 +40,8 @@ pub(crate) async fn run(home: Home, nth: u32) {
         Scribe::new(home.clone(), number, client, false, home.rng("spender", nth))
     };
     let (scribe, second) = (scribe(nth), scribe(nth + SECOND));
-    let mut spender = Spender { scribe, second, left: [0; STREAMS] };
+    let elsewhere = Everywhere::new(&home, "retrying spender", nth);
+    let mut spender = Spender { scribe, second, elsewhere, left: [0; STREAMS] };
     while !spender.scribe.home.stopped() {
         spender.turn().await;
         spender.scribe.home.think(&mut spender.scribe.rng).await;
@@ -42,7 +49,16 @@ pub(crate) async fn run(home: Home, nth: u32) {
 }
 
 fn wish(counter: usize, actions: impl IntoIterator<Item = Action>) -> Wish {
-    Wish::new().tell(format!("{SEATS}-{counter}"), Said::rights(actions))
+    let actions: Vec<Action> = actions.into_iter().collect();
+    // Odd amounts come with other operations. Some definitions lack the field of the second.
+    let others = match actions[..] {
+        [Action::Earn(amount) | Action::Spend(amount)] if amount % 2 == 1 => vec![
+            json!({ "field": SOLD, "do": "increment", "by": amount }),
+            json!({ "field": SPARE, "do": "enable" }),
+        ],
+        _ => Vec::new(),
+    };
+    Wish::new().tell(format!("{SEATS}-{counter}"), Said::rights(actions).and(others))
 }
 
 impl Spender {
@@ -52,7 +68,13 @@ impl Spender {
         let rng = &mut self.scribe.rng;
         let amount = rng.random_range(1..=EARNED_MAX);
         match rng.random_range(0..100) {
-            0..25 => self.one(counter, [Action::Earn(amount)]).await,
+            0..20 => self.one(counter, [Action::Earn(amount)]).await,
+            20..25 => {
+                let earn = [Action::Earn(amount)];
+                let wish = wish(counter, earn.clone());
+                let told = self.scribe.append_twice(wish, &self.elsewhere).await;
+                self.learn(counter, &earn, &told);
+            }
             25..45 => {
                 let next = self.scribe.home.elsewhere(&mut self.scribe.rng);
                 let to = &self.scribe.home.sites.regions()[next];

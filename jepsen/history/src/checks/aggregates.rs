@@ -1,8 +1,8 @@
 //! Law 5, for aggregates: the aggregates that a node serves are the fold of the events that its region shows,
 //! by the definition that is in force there.
 //!
-//! Source: docs/guarantees.md, laws 2 and 5; ADR 0009. The definition with the highest version is in force; if
-//! two have the same version, the later one in global order.
+//! Source: docs/guarantees.md, laws 2 and 5; ADR 0009. The declarations of the highest version are in force.
+//! If several have the same field, the latest one counts for it.
 //!
 //! Each field is a function of the set of events (`defined.rs`): the number of requests, however often each
 //! was sent; a union; the last value by stamp; the greatest value. Ordered fields fold the events one after
@@ -10,7 +10,7 @@
 //! show the same events serve the same aggregates. Nodes that were killed, were set back or lost their saved
 //! states must serve the same ones too.
 //!
-//! Aggregates that operations change are checked in `operations.rs`.
+//! Aggregates that operations change are checked in `operations.rs` and `baskets.rs`.
 //!
 //! It cannot see: aggregates that were served while there were faults, and events that do not belong to the
 //! workload.
@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 
+use super::baskets::SHOPPED;
 use super::{Broken, Verdict};
 use crate::case::Case;
 use crate::defined::Declared;
@@ -29,11 +30,12 @@ pub fn check(case: &Case<'_>) -> Verdict {
         "aggregates",
         "every node serves aggregates that match the events of its region",
     );
-    for served in &case.evidence.served {
+    for served in case.evidence.served.iter().filter(|one| !SHOPPED.contains(&&*one.category)) {
         let Some(read) = case.evidence.regions.get(&served.region) else { continue };
         let node = &served.node;
         let category = &served.category;
-        let Some(declared) = Declared::that_counts(category, read.regional.iter()) else {
+        let merged = Declared::in_force(category, read.regional.iter());
+        let Some(declared) = merged.last() else {
             verdict.check(served.aggregates.is_none(), || {
                 Broken::new(format!(
                     "{node} serves aggregates of {category}, but its region has no definition"
@@ -51,7 +53,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
             continue;
         };
         let settled = read.global.iter().map(|seen| (&seen.dot, seen.place)).collect();
-        let expected = declared.fold(read.regional.iter(), &settled);
+        let expected = declared.fold(&merged, read.regional.iter(), &settled);
         let streams: BTreeMap<&str, _> = aggregates.iter().map(|one| (&*one.stream, one)).collect();
         for stream in streams.keys().filter(|stream| !expected.contains_key(**stream)) {
             verdict.check(false, || {
@@ -102,13 +104,15 @@ mod tests {
             }
         }
         let read = &evidence.regions["eu"];
-        let declared = Declared::that_counts("set", read.regional.iter()).unwrap();
-        assert_eq!(declared.home, 1, "the later definition is in force");
+        let merged = Declared::in_force("set", read.regional.iter());
+        let declared = merged[1];
+        assert_eq!(declared.home, 1, "the later definition comes last");
         let settled = read.global.iter().map(|seen| (&seen.dot, seen.place)).collect();
-        let folded = declared.fold(read.regional.iter(), &settled);
+        let folded = declared.fold(&merged, read.regional.iter(), &settled);
         let turns = &folded["set-1"]["turns"];
         assert_eq!(turns["tentative"], 1, "the retry does not count as a change of region");
         assert_eq!(folded["set-1"]["events"], 1, "a request counts once");
+        assert_eq!([&folded["set-1"]["of_0"], &folded["set-1"]["of_1"]], [1, 1]);
         let aggregate = |(stream, fields): (&str, _)| ServedAggregate {
             stream: stream.to_owned(),
             version: 1,

@@ -8,8 +8,11 @@
 //! at or above zero. So their sum is too. Every acknowledged change is present exactly once, and the rights
 //! that remain at the end are the same everywhere.
 //!
+//! An earn that reached two regions is a debt. A region that holds both events does not use the rights that
+//! pay for it (docs/aggregates.md, "Bounded counters").
+//!
 //! Two related checks are elsewhere. `honesty.rs` checks that a spend that was refused because of missing
-//! rights is absent. `aggregates.rs` checks the counters that nodes serve.
+//! rights is absent. `operations.rs` checks the counters that nodes serve.
 //!
 //! It cannot see: a refusal although there were enough rights. Such a refusal is allowed, because appends in
 //! progress count too. Regions that lost every disk are left out: spends that only such a region held are
@@ -42,6 +45,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
         let held = add_up(&mut verdict, case, &log.name, log.events());
         add_up(&mut verdict, case, &format!("{} (global)", log.name), &log.read.global);
         verdict.reach(PASSED, passed(log));
+        debts_are_paid(&mut verdict, case, log);
         if log.lost {
             continue;
         }
@@ -95,6 +99,37 @@ fn add_up<'a>(verdict: &mut Verdict, case: &Case<'_>, name: &str, events: &'a [S
         });
     }
     held
+}
+
+/// Checks that the region's own events leave enough rights for the debts that it knows. Regions pay in the
+/// order of their names.
+fn debts_are_paid(verdict: &mut Verdict, case: &Case<'_>, log: &Log<'_>) {
+    // For each counter: the debt, and the rights of this region and of those that pay before it.
+    let mut counters: BTreeMap<&str, (i128, i128)> = BTreeMap::new();
+    let mut requests = BTreeSet::new();
+    let is_excused = !case.evidence.expectations.rebuilt.is_empty();
+    for seen in log.events() {
+        let Some(said) = seen.says.as_ref().filter(|said| said.kind == rights::EVENT_TYPE) else {
+            continue;
+        };
+        let (debt, paying) = counters.entry(&seen.stream).or_default();
+        let changes = said.as_rights(&seen.dot.origin.region);
+        let of_payers = changes.iter().filter(|(region, _)| region.as_str() <= log.region);
+        let change: i128 = of_payers.map(|(_, change)| change).sum();
+        *paying += change;
+        if !requests.insert(seen.id) {
+            *debt += changes.iter().map(|(_, change)| change).sum::<i128>().max(0);
+        }
+        if *debt > 0 && change < 0 && Some(&seen.dot.origin) == log.own {
+            verdict.check(paying >= debt || is_excused, || {
+                let words = format!(
+                    "{} leaves {paying} rights to {} for a debt of {debt}",
+                    seen.dot, seen.stream
+                );
+                Broken::new(words).dot(&seen.dot).ops(case.op_of(&seen.dot))
+            });
+        }
+    }
 }
 
 /// Counts the region's spends that took more than the region itself had earned.
@@ -247,6 +282,19 @@ mod tests {
             4,
             "one event twice and one missing, in two regions"
         );
+    }
+
+    #[test]
+    fn a_spend_of_rights_that_a_retry_has_doubled_is_found() {
+        let broken = |spent| {
+            let mut evidence = counted([earn(4), earn(1), earn(4), earn(1), spend(spent), earn(1)]);
+            for region in evidence.regions.values_mut() {
+                region.regional[2].id = region.regional[0].id;
+            }
+            evidence.history.ops.clear();
+            judge(check, &evidence).broken
+        };
+        assert_eq!((broken(1), broken(2)), (0, 1));
     }
 
     #[test]

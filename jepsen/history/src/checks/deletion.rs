@@ -14,7 +14,7 @@ use anabranch_core::retention::{Record, Scope, TOMBSTONED, is_marker};
 use anabranch_core::system::SystemStream;
 use anabranch_core::{Context, Dot, EventView, Stamp};
 
-use super::{Check, Verdict, aggregates, converge, processes, recovery, selections};
+use super::{Check, Verdict, aggregates, baskets, converge, processes, recovery, selections};
 use crate::case::Case;
 use crate::evidence::Evidence;
 
@@ -67,7 +67,9 @@ pub fn all(evidence: &Evidence, logs: &BTreeMap<String, Vec<Stored>>) -> Vec<Ver
         [processes::check, recovery::check, converge::check, selections::check];
     let case = Case::new(evidence);
     let folded = aggregates::check(&Case::new(&without_markers(evidence, logs)));
-    others.iter().map(|check| check(&case)).chain([folded, verdict]).collect()
+    // Only some of these runs have shoppers.
+    let shopped = Some(baskets::check(evidence, logs)).filter(Verdict::tested);
+    others.iter().map(|check| check(&case)).chain(shopped).chain([folded, verdict]).collect()
 }
 
 /// Returns the events that must be gone. Checks on the way that the rules had a reason for each, and left none over.

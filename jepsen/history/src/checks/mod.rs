@@ -7,6 +7,7 @@ pub mod access;
 pub mod aggregates;
 pub mod answers;
 pub mod atomic;
+pub mod baskets;
 pub mod bounded;
 pub mod causes;
 pub mod conditions;

@@ -1,28 +1,23 @@
 //! Law 5, for aggregates that operations change: the aggregates that a node serves are the result of the
 //! operations that its region shows. The result depends on what each region held when it made an operation.
 //!
-//! Source: docs/aggregates.md, "Fields" and "Bounded counters". The model (`board.rs`) does not fold states.
-//! An operation counts, unless an operation that takes it back was made by a region that held the first one.
-//! A list contains the elements that were not deleted. Each element is between the two elements that it was
-//! inserted between, and all nodes show the same order.
+//! Source: docs/aggregates.md. [`meaning`] says which values are right. Where it allows several orders of a
+//! list, all nodes must show the same one.
 //!
-//! It cannot see: operations with a token of what a client had seen (the random histories of
-//! `core::aggregate` cover them). Nor streams with an event of a lost region, because the log that tells what
-//! that region held is gone.
+//! It cannot see: boards with an event of a lost region, because the log that tells what that region held is
+//! gone. Runs that delete are checked in `baskets.rs`.
 
 use std::collections::BTreeMap;
 
-use anabranch_core::aggregate::Action;
 use anabranch_core::event::category;
-use anabranch_core::{Dot, RegionName};
-use serde_json::{Map, Value as Json, json};
+use serde_json::Value as Json;
 
 use super::{Broken, Verdict};
-use crate::board::{self, Done, LIST};
 use crate::case::Case;
-use crate::defined::{Declared, SPARE};
-use crate::evidence::{Seen, Served, ServedAggregate};
-use crate::said::{LEFT, SEATS};
+use crate::defined::{BOARD, Declared, LIST};
+use crate::evidence::{Seen, ServedAggregate};
+use crate::meaning::{self, Definition, Event, Policy};
+use crate::said::Said;
 
 /// Situation to reach: an operation that took back what another operation had added.
 pub const TAKEN_BACK: &str = "operations that take something back";
@@ -34,194 +29,123 @@ pub fn check(case: &Case<'_>) -> Verdict {
         "every node serves aggregates that match the operations of its region",
     );
     verdict.reach(TAKEN_BACK, taken_back(case));
-    let mut lists: BTreeMap<&str, (&str, Vec<Json>)> = BTreeMap::new();
+    let mut lists: BTreeMap<&str, (&str, Json)> = BTreeMap::new();
+    // The nodes of a region mostly serve the same, and the model is slow.
+    let mut judged = BTreeMap::new();
     for served in &case.evidence.served {
         let Some(read) = case.evidence.regions.get(&served.region) else { continue };
-        let declared = Declared::that_counts(&served.category, read.regional.iter());
-        let Some(declared) = declared.filter(|declared| declared.is_operated()) else { continue };
+        let node = &served.node;
+        let merged = Declared::in_force(&served.category, read.regional.iter());
+        let Some(declared) = merged.last().filter(|last| last.is_operated()) else { continue };
         let Some(aggregates) = &served.aggregates else {
-            let node = &served.node;
             verdict.check(false, || {
                 format!("{node} does not know {declared:?}, but its region holds it")
             });
             continue;
         };
+        let declarations: Vec<Json> = merged.iter().map(|one| one.definition()).collect();
+        let definition = Definition::merge(&declarations);
         let mut streams: BTreeMap<&str, Vec<&Seen>> = BTreeMap::new();
         for seen in read.regional.iter().filter(|seen| category(&seen.stream) == declared.category)
         {
             streams.entry(&seen.stream).or_default().push(seen);
         }
         for (stream, events) in streams {
-            let found = aggregates.iter().find(|one| one.stream == stream);
-            let one = One { case, served, declared, stream, events };
-            if let Some(list) = one.check(&mut verdict, found) {
-                let (node, first) = lists.entry(stream).or_insert((&served.node, list.clone()));
-                verdict.check(*first == list, || {
-                    format!(
-                        "lists in {stream} differ: {node} has {first:?}, {} has {list:?}",
-                        served.node
-                    )
-                });
+            // Nothing takes back an operation on seats, so their value needs no causes.
+            let lacks_causes = events.iter().any(|seen| case.causes(&seen.dot).is_none());
+            if lacks_causes && declared.category == BOARD {
+                continue;
             }
+            let found = aggregates.iter().find(|one| one.stream == stream);
+            let key = (&served.region, stream, found.map(|one| (one.version, &one.value)));
+            let wrong = judged.entry(key).or_insert_with(|| {
+                let events: Vec<Event> = events.iter().map(|seen| event(case, seen)).collect();
+                judge(&definition, Policy::KeepAll, &events, found).err()
+            });
+            verdict.check(wrong.is_none(), || {
+                let why = wrong.as_deref().unwrap_or_default();
+                let broken = Broken::new(format!("{node} serves {stream} wrongly: {why}"));
+                events.iter().take(3).fold(broken, |broken, seen| broken.dot(&seen.dot))
+            });
+            let Some(list) = found.and_then(|one| value(one).get(LIST).cloned()) else { continue };
+            let (other, first) = lists.entry(stream).or_insert((node, list.clone()));
+            verdict.check(*first == list, || {
+                format!("lists in {stream} differ: {other} has {first}, {node} has {list}")
+            });
         }
     }
     verdict
+}
+
+/// Compares an aggregate that a node serves with the model.
+pub(super) fn judge(
+    definition: &Definition,
+    policy: Policy,
+    events: &[Event],
+    found: Option<&ServedAggregate>,
+) -> Result<(), String> {
+    let found = found.ok_or("it is missing")?;
+    if u64::from(found.version) != definition.version {
+        return Err(format!("it has version {} instead of {}", found.version, definition.version));
+    }
+    meaning::check(definition, policy, events, &value(found))
+}
+
+fn value(aggregate: &ServedAggregate) -> Json {
+    serde_json::from_str(&aggregate.value).unwrap_or_default()
+}
+
+fn event(case: &Case<'_>, seen: &Seen) -> Event {
+    let nothing = || vec![0; case.origins.len()].into();
+    Event {
+        origin: case.origin(&seen.dot.origin).expect("every origin is listed"),
+        region: seen.dot.origin.region.to_string(),
+        seq: seen.dot.seq.0,
+        stamp: seen.stamp.0,
+        held: case.causes(&seen.dot).cloned().unwrap_or_else(nothing),
+        observed: None,
+        request: u128::from_be_bytes(seen.id.0),
+        kind: seen.says.as_ref().map_or(&seen.kind, |said| &said.kind).clone(),
+        // These clusters have the newest format from the beginning.
+        is_marked: true,
+        payload: seen.says.as_ref().map(Said::json).unwrap_or_default(),
+    }
 }
 
 /// Counts the acknowledged operations that take something back.
 fn taken_back(case: &Case<'_>) -> u64 {
     let said =
         case.acknowledged().flat_map(|(_, op, _)| &op.events).filter_map(|it| it.says.as_ref());
-    let takes = |action: &Action| {
-        matches!(action, Action::Clear | Action::RemoveKey | Action::Delete(_) | Action::Disable)
-    };
-    said.flat_map(|said| said.as_operations()).filter(|one| takes(&one.action)).count() as u64
-}
-
-/// Aggregate of one stream, as a node serves it.
-struct One<'c, 'a> {
-    case: &'c Case<'a>,
-    served: &'c Served,
-    declared: Declared,
-    stream: &'c str,
-    events: Vec<&'c Seen>,
-}
-
-impl One<'_, '_> {
-    /// Checks the aggregate. Returns its list, if it has one.
-    fn check(&self, verdict: &mut Verdict, found: Option<&ServedAggregate>) -> Option<Vec<Json>> {
-        let done = self.done();
-        let mut expected = match self.declared.category {
-            SEATS => self.rights(),
-            _ if self.events.iter().any(|seen| self.case.causes(&seen.dot).is_none()) => {
-                return None;
-            }
-            _ => board::fold(&done, &|later, earlier| self.knew(later, earlier)),
-        };
-        if self.declared.has_more() {
-            expected.insert(SPARE.into(), false.into());
-        }
-        let mut fields = found.and_then(|one| serde_json::from_str::<Map<_, _>>(&one.value).ok());
-        let list = fields.as_mut().and_then(|fields| fields.remove(LIST));
-        let version = found.map(|one| one.version);
-        let same = fields.as_ref() == Some(&expected) && version == Some(self.declared.version);
-        verdict.check(same, || {
-            let node = &self.served.node;
-            let stream = self.stream;
-            let right = Json::Object(expected);
-            let words = format!(
-                "{node} serves {fields:?} for {stream} by version {version:?}, but its operations \
-                 give {right} by version {}",
-                self.declared.version
-            );
-            let shown = self.events.iter().take(3);
-            shown.fold(Broken::new(words), |broken, seen| broken.dot(&seen.dot))
-        });
-        let list = list?.as_array()?.clone();
-        self.check_list(verdict, &done, &list);
-        Some(list)
-    }
-
-    fn done(&self) -> Vec<Done<'_>> {
-        let of = |seen: &&'_ &'_ Seen| seen.says.is_some();
-        let events = self.events.iter().filter(of);
-        let done = events.flat_map(|seen| {
-            let operations = seen.says.iter().flat_map(|said| said.as_operations());
-            operations.enumerate().map(|(nth, operation)| Done {
-                dot: &seen.dot,
-                stamp: seen.stamp,
-                mark: format!("{:x}.{nth}", u128::from_be_bytes(seen.id.0)),
-                operation,
-            })
-        });
-        done.collect()
-    }
-
-    fn knew(&self, later: &Dot, earlier: &Dot) -> bool {
-        if later.origin == earlier.origin {
-            earlier.seq < later.seq
-        } else {
-            self.case.knew(later, earlier)
-        }
-    }
-
-    fn rights(&self) -> Map<String, Json> {
-        let mut held: BTreeMap<RegionName, i128> = BTreeMap::new();
-        for seen in &self.events {
-            let said = seen.says.iter().flat_map(|said| said.as_rights(&seen.dot.origin.region));
-            said.for_each(|(region, change)| *held.entry(region).or_default() += change);
-        }
-        let value = held.values().sum::<i128>() as i64;
-        let rights = held.iter().filter(|(_, held)| **held != 0);
-        let rights = rights.map(|(region, held)| (region.to_string(), (*held as i64).into()));
-        let rights: Map<String, Json> = rights.collect();
-        Map::from_iter([(LEFT.to_owned(), json!({ "rights": rights, "value": value }))])
-    }
-
-    fn check_list(&self, verdict: &mut Verdict, done: &[Done<'_>], list: &[Json]) {
-        let node = &self.served.node;
-        let stream = self.stream;
-        let elements = board::elements(done, &|later, earlier| self.knew(later, earlier));
-        let mark = |element: &Json| board::mark_of(element["id"].as_str().unwrap_or("")).to_owned();
-        let places: BTreeMap<String, usize> =
-            list.iter().enumerate().map(|(at, element)| (mark(element), at)).collect();
-        let same = places.keys().eq(elements.keys()) && places.len() == list.len();
-        verdict.check(same, || {
-            let right: Vec<_> = elements.keys().collect();
-            format!(
-                "{node} shows the list {list:?} in {stream}, but the elements should be {right:?}"
-            )
-        });
-        for (mark, one) in &elements {
-            let Action::Insert { after, before, value } = &one.operation.action else { continue };
-            let Some(at) = places.get(mark) else { continue };
-            let of = |id: &anabranch_core::aggregate::ElementId| {
-                places.get(board::mark_of(&id.to_string())).copied()
-            };
-            let right = value.to_json() == list[*at]["value"]
-                && after.as_ref().and_then(of).is_none_or(|after| after < *at)
-                && before.as_ref().and_then(of).is_none_or(|before| before > *at);
-            verdict.check(right, || {
-                let words = format!(
-                    "{node} shows the list {list:?} in {stream}, but {one:?} is in the wrong place"
-                );
-                Broken::new(words).dot(one.dot)
-            });
-        }
-    }
+    let takes =
+        |one: &Json| ["clear", "remove-key", "delete", "disable"].iter().any(|it| one["do"] == *it);
+    let operations = said.flat_map(|said| said.json()["do"].as_array().cloned()).flatten();
+    operations.filter(takes).count() as u64
 }
 
 #[cfg(test)]
 mod tests {
-    use anabranch_core::aggregate::{Operation, Value};
+    use serde_json::json;
 
     use super::*;
     use crate::checks::testing::{judge, sound};
     use crate::content::Name;
-    use crate::evidence::Evidence;
-    use crate::said::Said;
+    use crate::evidence::{Evidence, Served};
     use crate::shape::Class;
 
-    fn text(text: &str) -> Value {
-        Value::from_json(&text.into()).unwrap()
-    }
-    fn operation(field: &str, action: Action) -> Operation {
-        Operation { field: field.into(), key: None, action }
+    fn operation(field: &str, verb: &str, argument: impl Into<Json>) -> Json {
+        let name = if verb == "increment" { "by" } else { "value" };
+        json!({ "field": field, "do": verb, name: argument.into() })
     }
 
     /// Returns evidence with a board that eu defines. Then us and eu write to it, and each holds everything
     /// before. The operations in `last` are made last.
-    fn boarded(last: Vec<Operation>, shown: Json) -> Evidence {
+    fn boarded(last: Vec<Json>, shown: Json) -> Evidence {
         let mut evidence = sound();
         let definition = Name { run: 1, writer: Class::Definer.writer(0, 0), op: 1, nth: 0 }.id();
-        let insert = |value| Action::Insert { after: None, before: None, value: text(value) };
         let says = [
-            vec![
-                operation("tally", Action::Increment(5.into())),
-                operation("tags", Action::Add(text("x"))),
-            ],
-            vec![operation("choices", Action::Set(text("a"))), operation(LIST, insert("l"))],
-            vec![operation("open", Action::Enable), operation("low", Action::Offer(text("z")))],
+            vec![operation("tally", "increment", 5), operation("tags", "add", "x")],
+            vec![operation("choices", "set", "a"), operation(LIST, "insert", "l")],
+            vec![operation("open", "enable", ()), operation("low", "offer", "z")],
             last,
         ];
         for region in evidence.regions.values_mut() {
@@ -240,6 +164,7 @@ mod tests {
         let mut value = json!({
             "tally": 5, "low": "z", "high": null, "title": null, "choices": ["a"], "seen": [],
             "tags": ["x"], "open": true, LIST: [{ "id": id, "value": "l" }], "by": {},
+            "cart": {}, "of_0": 0,
         });
         for (field, shown) in shown.as_object().unwrap() {
             value[field] = shown.clone();
@@ -252,14 +177,14 @@ mod tests {
         let of = |region: &str| Served {
             node: format!("{region}-1"),
             region: region.into(),
-            category: board::CATEGORY.into(),
+            category: BOARD.into(),
             aggregates: Some(vec![aggregate(&value)]),
         };
         evidence.served = vec![of("eu"), of("us")];
         evidence
     }
 
-    fn broken(last: Vec<Operation>, shown: Json) -> u64 {
+    fn broken(last: Vec<Json>, shown: Json) -> u64 {
         judge(check, &boarded(last, shown)).broken
     }
 
@@ -282,17 +207,17 @@ mod tests {
 
     #[test]
     fn an_operation_takes_back_only_what_its_region_held() {
-        let removed = vec![operation("tags", Action::Remove(text("x")))];
+        let removed = vec![operation("tags", "remove", "x")];
         assert_eq!(broken(removed.clone(), json!({ "tags": [] })), 0);
         assert_eq!(
             broken(removed.clone(), json!({})),
             2,
             "the region held the element, so it is gone"
         );
-        let cleared = ["tally", LIST, "open"].map(|field| operation(field, Action::Clear)).to_vec();
+        let cleared = ["tally", LIST, "open"].map(|field| operation(field, "clear", ())).to_vec();
         let shown = json!({ "tally": 0, LIST: [], "open": false });
         assert_eq!(broken(cleared, shown), 0);
-        let replaced = vec![operation("choices", Action::Set(text("b")))];
+        let replaced = vec![operation("choices", "set", "b")];
         assert_eq!(broken(replaced.clone(), json!({ "choices": ["b"] })), 0);
         // eu made its last event before it held those of us.
         let mut apart = boarded(removed, json!({}));
@@ -305,11 +230,10 @@ mod tests {
 
     #[test]
     fn each_key_of_a_map_is_changed_and_removed_on_its_own() {
-        let by = |key: &str, action| Operation { key: Some(key.into()), ..operation("by", action) };
-        let two =
-            vec![by("ada", Action::Increment(2.into())), by("bob", Action::Increment((-1).into()))];
+        let by = |key: &str, verb: &str, by: i64| json!({ "field": "by", "key": key, "do": verb, "by": by });
+        let two = vec![by("ada", "increment", 2), by("bob", "increment", -1)];
         assert_eq!(broken(two, json!({ "by": { "ada": 2, "bob": -1 } })), 0);
-        let gone = vec![by("ada", Action::RemoveKey), by("bob", Action::Increment(3.into()))];
+        let gone = vec![by("ada", "remove-key", 0), by("bob", "increment", 3)];
         assert_eq!(broken(gone, json!({ "by": { "bob": 3 } })), 0);
     }
 
