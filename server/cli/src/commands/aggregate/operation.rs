@@ -179,7 +179,7 @@ fn update<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String
 /// Returns the name before a `=` at the beginning, and the rest after it.
 fn member_of(text: &str) -> Option<(String, &str)> {
     let (member, rest) = match value_of(text) {
-        Ok((Json::Text(member), rest)) => (member, rest),
+        Ok((Json::Text(member), rest)) => (member.into(), rest),
         _ => field_of(text).ok().map(|(member, rest)| (member.to_owned(), rest))?,
     };
     Some((member, rest.strip_prefix('=')?.trim_start()))
@@ -191,7 +191,7 @@ fn element_of<'a>(what: &str, text: &'a str) -> Result<(ElementRef, &'a str), St
         return Ok((ElementRef::Index(at), rest));
     }
     match value_of(text) {
-        Ok((Json::Text(id), rest)) => Ok((ElementRef::Id(id), rest)),
+        Ok((Json::Text(id), rest)) => Ok((ElementRef::Id(id.into()), rest)),
         _ => Err(format!(
             "name the element: `{what} at 0`, or `{what} \"ID\"` with an id from `get --json`"
         )),
@@ -201,7 +201,7 @@ fn element_of<'a>(what: &str, text: &'a str) -> Result<(ElementRef, &'a str), St
 /// Returns the place at the beginning: `word` with an index, or `after` or `before` with an id.
 fn place_of<'a>(word: &str, text: &'a str) -> Result<Option<(Destination, &'a str)>, String> {
     let beside = |side: fn(String) -> Destination, text| match value_of(text) {
-        Ok((Json::Text(id), rest)) => Ok(Some((side(id), rest))),
+        Ok((Json::Text(id), rest)) => Ok(Some((side(id.into()), rest))),
         _ => Err(format!("at {text:?}: an id from `get --json` is needed, in quotes")),
     };
     if let Some(rest) = after_word("after", text) {
