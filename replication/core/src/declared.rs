@@ -18,7 +18,6 @@ use serde_json::Value as Json;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::id::{Dot, Origin, Seq};
 use crate::lww::{LwwMap, Rank, Ranked};
-use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 
 /// Something that events declare.
@@ -29,8 +28,6 @@ pub trait Declare: Sized {
     const EVENT_TYPE: &'static str;
     /// Name of the thing, for messages.
     const WHAT: &'static str;
-    /// Planted bug by which, among declarations of one version, the one that arrived last applies.
-    const LAST_COUNTS: Option<Bug> = None;
     /// Reason why a JSON value is not a valid declaration.
     type Bad: Error + 'static;
 
@@ -156,11 +153,6 @@ impl<T: Declare> Declarations<T> {
         let declaration = Arc::new(T::read(stream, kind, payload)?);
         let category = declaration.category().to_owned();
         let declared = Declared { declaration: Arc::clone(&declaration), stamp, dot };
-        if T::LAST_COUNTS.is_some_and(planted::is)
-            && self.of(&category).is_some_and(|old| old.rank().version == declaration.version())
-        {
-            self.current.forget(&category);
-        }
         Ok(self.current.merge(category, declared).then_some(declaration))
     }
 

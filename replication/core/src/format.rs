@@ -75,6 +75,8 @@ impl Feature {
     pub const PROMISED_ENDS: Self = Self::new(4, "an end offset that covers a transaction");
     /// Log topics whose records must reach several regions.
     pub const TOPIC_REGIONS: Self = Self::new(4, "the setting min.insync.regions");
+    /// Forms of definitions, operations and deletions that the aggregates of earlier releases lack.
+    pub const AGGREGATES: Self = Self::new(4, "this use of an aggregate");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

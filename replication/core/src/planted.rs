@@ -172,6 +172,14 @@ bugs! {
     OwnRegionCountedTwice = "own-region-counted-twice",
     /// Aggregates count a request once for every region that it reached (laws 2, 5).
     RetryCountedTwice = "retry-counted-twice",
+    /// An operation on a field that the definition lacks takes its whole event out of the aggregate
+    /// (law 5).
+    RetiredFieldDropsEvent = "retired-field-drops-event",
+    /// An increment of a bounded counter counts once for every region that it reached (law 2).
+    RetriedEarnCountsTwice = "retried-earn-counts-twice",
+    /// Insertions into a list get a place halfway between their neighbours, so concurrent runs
+    /// interleave (law 5).
+    ListRunsInterleave = "list-runs-interleave",
     /// Aggregates forget what this region holds, even if the other regions do not hold it yet (law
     /// 5).
     StableWhenHeldHere = "stable-when-held-here",

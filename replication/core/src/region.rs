@@ -28,6 +28,7 @@
 
 mod adopt;
 mod checkpoint;
+mod counters;
 mod finality;
 mod groups;
 mod membership;
@@ -69,7 +70,7 @@ use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::residency::{Rule, Rules};
 use crate::retention::{self, Retention};
-use crate::rights::{self, Rights};
+use crate::rights::Rights;
 use crate::stamp::Stamp;
 use crate::system::SystemStream;
 use requests::{Ids, Requests};
@@ -268,6 +269,7 @@ impl Region {
         match result {
             Ok(()) => {
                 self.settle();
+                self.settle_rights();
                 self.raise_watermark();
                 self.streams.set_aside_if_full(self.position);
                 Outcome::Accepted
@@ -447,7 +449,7 @@ impl Region {
             let first = self.position;
             let mut last_revisions = LastRevisions::new(first, request.events.len());
             let mut ids = Ids::default();
-            for event in &request.events {
+            for (nth, event) in (request.purged..).zip(&request.events) {
                 let (revision, stream) =
                     claimed.next().expect("every event has a claimed revision");
                 let print = event.fingerprint(seed);
@@ -455,6 +457,7 @@ impl Region {
                 self.buckets.add(event.stream, print);
                 if event.is_of_the_store() {
                     self.take_in_of_the_store(bundle, &event.as_applied());
+                    self.take_in_rights(bundle, event, request.producer.as_ref(), nth);
                 }
                 last_revisions.note(stream, before, revision);
                 if let Some(id) = event.id
@@ -496,7 +499,7 @@ impl Region {
         }
     }
 
-    /// Applies an event that changes homes, rights, versions of declarations, members, access, groups, retention or residency.
+    /// Applies an event that changes homes, versions of declarations, members, access, groups, retention or residency.
     fn take_in_of_the_store(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
         use SystemStream::*;
         let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
@@ -545,8 +548,6 @@ impl Region {
     fn take_in_by_type(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
         if retention::is_marker(event.kind) {
             self.retention.take(bundle, event);
-        } else if *event.kind == *rights::EVENT_TYPE {
-            self.rights.take(&bundle.origin().region, event.stream, event.payload);
         } else if let Some(version) = Versions::declared(event.stream, event.kind, event.payload) {
             self.versions.take(event.stream, version);
         }
@@ -768,6 +769,10 @@ impl Region {
     /// Returns the result of the request with this sequence, if it is remembered.
     pub fn receipt_of(&self, tag: crate::event::ProducerTag) -> Option<Arc<Receipt>> {
         self.requests.receipt_of(tag)
+    }
+    /// Returns the result of the request that has written the event with this id, if it is remembered.
+    pub fn receipt_of_event(&self, stream: &str, id: crate::EventId) -> Option<Arc<Receipt>> {
+        self.requests.receipt_of_event(stream, id)
     }
     /// Returns true if this very request is remembered as written. Encrypted and resident payloads are not compared.
     pub fn remembers(&self, request: &Request) -> bool {

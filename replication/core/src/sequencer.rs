@@ -429,8 +429,7 @@ impl Sequencer {
                     for event in request.events.iter().filter(|event| event.is_of_the_store()) {
                         let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
                         way.votes |= event.stream == STREAM;
-                        let what = (event.stream, event.kind, event.as_applied().payload);
-                        self.overlay.note(region, &dot, bundle.stamp(), what, &mut way);
+                        self.overlay.note(region, &dot, bundle.stamp(), event.into(), &mut way);
                     }
                     let streams = request.events.iter().map(|event| event.stream);
                     let last =

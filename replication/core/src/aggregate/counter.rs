@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::copies::Stored;
 use super::memory;
 use super::tag::{Loader, Mark, Place, Tag, Writer, is_stable};
 use crate::codec::{DecodeError, Put};
@@ -89,6 +90,10 @@ impl Counter {
             }
             !is_stable
         });
+        if self.parts.is_empty() {
+            // An emptied tree keeps its root, which is large.
+            self.parts = BTreeMap::new();
+        }
     }
 
     pub(super) fn total(&self) -> Number {
@@ -112,11 +117,10 @@ impl Counter {
         self.settled.encode(&mut out.bytes);
         out.bytes.put_varint(self.parts.len() as u64);
         for ((mark, number), part) in &self.parts {
-            out.mark(*mark);
+            mark.encode(&mut out.bytes);
             out.bytes.put_varint((*number).into());
             out.tags(&part.tags);
-            out.bytes.put_u64(part.first.0.0);
-            out.tag(&part.first.1);
+            out.stamped(&part.first);
             part.amount.encode(&mut out.bytes);
             out.bytes.put_byte(part.cleared.into());
         }
@@ -126,9 +130,9 @@ impl Counter {
         let count = from.reader.count("parts of a counter", 30)?;
         let mut parts = BTreeMap::new();
         for _ in 0..count {
-            let key = (from.mark()?, from.nth()?);
+            let key = (Mark::decode(&mut from.reader)?, from.nth()?);
             let tags = from.tags()?;
-            let first = (Stamp(from.reader.u64("stamp of a part")?), from.tag()?);
+            let first = from.stamped()?;
             let amount = Number::decode_sum(&mut from.reader)?;
             let cleared = from.reader.byte("cleared")? != 0;
             parts.insert(key, Part { tags, first, amount, cleared });

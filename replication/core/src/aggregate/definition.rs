@@ -12,12 +12,13 @@ use super::value::Value;
 use crate::declared::Declare;
 use crate::format::Feature;
 use crate::json::Number;
-use crate::planted::Bug;
 
 /// Event type that stands for all types except [`EVENT_TYPE`] and [`rights::EVENT_TYPE`](crate::rights::EVENT_TYPE).
 pub const ANY_TYPE: &str = "*";
 /// Text after the type of a bounded counter for which no region asks other regions for rights.
 const OWN_RIGHTS: &str = ", own-rights";
+/// Text after the type of a map in which a removal wins.
+const REMOVE_WINS: &str = ", remove-wins";
 /// Largest number of fields in a definition.
 pub const FIELDS: usize = 64;
 /// Largest number of event types in a definition.
@@ -56,10 +57,37 @@ pub enum Kind {
     /// List of values.
     List,
     /// Map from keys to fields of one of the types above, except `BoundedCounter`.
-    Map(Box<Kind>),
+    Map(Box<Kind>, Wins),
     /// Value that the stream's events change one after the other, in the global order. It is not
     /// merged. It starts with this value.
     Ordered(Value),
+}
+
+/// Operation that counts if a key of a map is written and removed at the same time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wins {
+    /// The key stays, with the writes that the removal had not seen.
+    Write,
+    /// The key goes, with all writes that had not seen the removal.
+    Removal,
+}
+
+/// Treatment of the events that have lost a conflict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Losers {
+    /// They change the aggregate like other events.
+    Count,
+    /// They have no effect.
+    Ignore,
+}
+
+impl Losers {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Count => "count",
+            Self::Ignore => "ignore",
+        }
+    }
 }
 
 /// Reason why an action does not fit a field.
@@ -97,11 +125,11 @@ impl Kind {
         action: &Action,
     ) -> Result<Option<&Self>, NoSuchPlace> {
         match (self, has_key, action) {
-            (Self::Map(_), false, Action::Clear) | (Self::Map(_), true, Action::RemoveKey) => {
+            (Self::Map(..), false, Action::Clear) | (Self::Map(..), true, Action::RemoveKey) => {
                 Ok(None)
             }
-            (Self::Map(inner), true, _) => Ok(Some(inner)),
-            (Self::Map(_), false, _) => Err(NoSuchPlace::KeyMissing),
+            (Self::Map(inner, _), true, _) => Ok(Some(inner)),
+            (Self::Map(..), false, _) => Err(NoSuchPlace::KeyMissing),
             (_, true, _) => Err(NoSuchPlace::NoKeys),
             (plain, false, _) => Ok(Some(plain)),
         }
@@ -123,13 +151,21 @@ impl Kind {
             Action::Add(_) => matches!(self, Self::GSet | Self::OrSet),
             Action::Remove(_) => *self == Self::OrSet,
             Action::Enable | Action::Disable => *self == Self::Flag,
-            Action::Insert { .. } | Action::Delete(_) => *self == Self::List,
+            Action::Insert { .. }
+            | Action::Delete(_)
+            | Action::Move { .. }
+            | Action::Update { .. } => *self == Self::List,
             Action::RemoveKey => false,
             Action::Clear => !matches!(
                 self,
                 Self::GCounter | Self::BoundedCounter | Self::GSet | Self::Ordered(_)
             ),
         }
+    }
+
+    /// Returns true for a list, and for a map of lists.
+    pub fn is_list(&self) -> bool {
+        matches!(self, Self::List) || matches!(self, Self::Map(inner, _) if inner.is_list())
     }
 
     /// Returns the names of the supported actions, for messages.
@@ -143,8 +179,8 @@ impl Kind {
             Self::GSet => "add",
             Self::OrSet => "add, remove, clear",
             Self::Flag => "enable, disable, clear",
-            Self::List => "insert, delete, clear",
-            Self::Map(_) => "clear; with a key: remove-key, and what the type under it supports",
+            Self::List => "insert, delete, move, update, clear",
+            Self::Map(..) => "clear; with a key: remove-key, and what the type under it supports",
             Self::Ordered(_) => "none: only events change it",
         }
     }
@@ -153,7 +189,8 @@ impl Kind {
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Map(inner) => return write!(f, "map of {inner}"),
+            Self::Map(inner, Wins::Write) => return write!(f, "map of {inner}"),
+            Self::Map(inner, Wins::Removal) => return write!(f, "map of {inner}{REMOVE_WINS}"),
             Self::Ordered(Value::Null) => return f.write_str("ordered"),
             Self::Ordered(first) => return write!(f, "ordered from {first}"),
             _ => {}
@@ -168,9 +205,11 @@ impl FromStr for Kind {
     fn from_str(text: &str) -> Result<Self, ()> {
         let plain = |text: &str| Self::PLAIN.into_iter().find(|(name, _)| *name == text);
         if let Some(inner) = text.strip_prefix("map of ") {
+            let marked = inner.strip_suffix(REMOVE_WINS).map(|inner| (inner, Wins::Removal));
+            let (inner, wins) = marked.unwrap_or((inner, Wins::Write));
             // Rights are counted by stream and field, so a bounded counter cannot be under a key.
             let inner = plain(inner).filter(|(_, kind)| *kind != Self::BoundedCounter);
-            return inner.map(|(_, kind)| Self::Map(Box::new(kind))).ok_or(());
+            return inner.map(|(_, kind)| Self::Map(Box::new(kind), wins)).ok_or(());
         }
         if let Some(first) = text.strip_prefix("ordered from ") {
             return Value::first(first).map(Self::Ordered).ok_or(());
@@ -196,6 +235,8 @@ pub struct Definition {
     /// Statements by event type, in the order in which they apply. The statements of [`ANY_TYPE`]
     /// apply after them.
     pub on: BTreeMap<String, Vec<Statement>>,
+    /// Treatment of the losers of conflicts. They count if the definition does not choose.
+    pub losers: Option<Losers>,
 }
 
 /// Reason why a definition is not valid.
@@ -278,7 +319,22 @@ impl Definition {
     }
     /// Returns the newest gated feature that it uses. Its JSON then names the format, as `format`.
     pub fn needs(&self) -> Option<Feature> {
-        self.on.values().flatten().any(Statement::has_fraction).then_some(Feature::FRACTIONS)
+        let statements = || self.on.values().flatten();
+        let removal_wins =
+            self.fields.values().any(|kind| matches!(kind, Kind::Map(_, Wins::Removal)));
+        if self.losers.is_some() || removal_wins || statements().any(Statement::multiplies_or_loops)
+        {
+            return Some(Feature::AGGREGATES);
+        }
+        statements().any(Statement::has_fraction).then_some(Feature::FRACTIONS)
+    }
+    /// Returns true if a field is a list, or a map of lists.
+    pub fn has_list(&self) -> bool {
+        self.fields.values().any(Kind::is_list)
+    }
+    /// Returns true if the losers of conflicts have no effect.
+    pub fn ignores_losers(&self) -> bool {
+        self.losers == Some(Losers::Ignore)
     }
     /// Returns true if any field is ordered.
     pub fn has_ordered(&self) -> bool {
@@ -300,13 +356,12 @@ impl Definition {
     pub fn from_json(json: &Json) -> Result<Self, BadDefinition> {
         at_most("the definition", DEFINITION_BYTES, json.to_string().len(), "bytes")?;
         let object = json.as_object().ok_or_else(|| form("the definition", "is not an object"))?;
-        if let Some(unknown) = object
-            .keys()
-            .find(|key| !["category", "version", "fields", "on", "format"].contains(&key.as_str()))
-        {
+        if let Some(unknown) = object.keys().find(|key| {
+            !["category", "version", "fields", "on", "losers", "format"].contains(&key.as_str())
+        }) {
             return Err(form(
                 unknown,
-                "is not a known part; a definition has category, version, fields, on",
+                "is not a known part; a definition has category, version, fields, on, losers",
             ));
         }
         let category = object.get("category").and_then(Json::as_str);
@@ -324,7 +379,26 @@ impl Definition {
             version.ok_or_else(|| form("version", "is not a whole number of 1 or more"))?;
         let (fields, own_rights) = Self::fields_of(object)?;
         let on = Self::statements_of(object, &fields)?;
-        Ok(Self { category: category.into(), version, fields, own_rights, on })
+        let losers =
+            object.get("losers").map(|losers| Self::losers_of(losers, &fields)).transpose()?;
+        Ok(Self { category: category.into(), version, fields, own_rights, on, losers })
+    }
+
+    fn losers_of(json: &Json, fields: &BTreeMap<String, Kind>) -> Result<Losers, BadDefinition> {
+        let losers = [Losers::Count, Losers::Ignore].into_iter().find(|one| json == one.name());
+        let losers = losers.ok_or_else(|| form("losers", r#"is neither "count" nor "ignore""#))?;
+        let is_final =
+            |(_, kind): &(&String, &Kind)| matches!(kind, Kind::BoundedCounter | Kind::Ordered(_));
+        match fields.iter().find(is_final).filter(|_| losers == Losers::Ignore) {
+            Some((name, kind)) => Err(form(
+                "losers",
+                format!(
+                    "cannot be ignored, because {name} ({kind}) cannot take an event back; move that \
+                     field to another category"
+                ),
+            )),
+            None => Ok(losers),
+        }
     }
 
     /// Reads the types of the fields, and the names of those with [`own_rights`](Self::own_rights).
@@ -430,6 +504,9 @@ impl Definition {
             "fields": fields.collect::<Map<_, _>>(),
             "on": on.collect::<Map<_, _>>(),
         });
+        if let Some(losers) = self.losers {
+            json["losers"] = losers.name().into();
+        }
         if let Some(feature) = self.needs() {
             json["format"] = feature.since.0.into();
         }
@@ -441,7 +518,6 @@ impl Declare for Definition {
     const CATEGORY: &'static str = "$definition";
     const EVENT_TYPE: &'static str = "DefinitionDeclared";
     const WHAT: &'static str = "definition";
-    const LAST_COUNTS: Option<Bug> = Some(Bug::LastDefinitionCounts);
     type Bad = BadDefinition;
 
     fn from_json(json: &Json) -> Result<Self, BadDefinition> {

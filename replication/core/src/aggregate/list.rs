@@ -1,224 +1,193 @@
-//! Lists, in which there is always room for another element between two others.
+//! Lists: elements that lie in the slots of a [`tree`]. A move puts an element into a new slot.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
+mod element;
+mod id;
+mod place;
+mod sequence;
+mod tree;
 
-use crdts::Identifier;
-use num_rational::BigRational;
-use num_traits::Signed;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+pub use id::{ELEMENT_ID_BYTES, ElementId, NoElementId};
+pub(super) use place::Ids;
 
-use super::memory;
-use super::tag::{Loader, Mark, Place, Tag, Writer, is_stable, put_canonical_all};
+use super::copies::{Copies, Stored};
+use super::operation::Action;
+use super::tag::{Loader, Mark, Place, Writer};
 use super::value::Value;
 use crate::codec::{DecodeError, Put};
 use crate::context::Context;
-use crate::stamp::Stamp;
-
-/// Largest size in bytes of the text of an [`ElementId`].
-pub const ELEMENT_ID_BYTES: usize = 16 * 1024;
-
-/// Identity of a list element, which is also its place: ids sort like the elements. It is the same
-/// in every region.
-///
-/// It is a dense identifier of the `crdts` crate. Clients treat its text as opaque.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ElementId(Identifier<Mark>);
-
-/// Error: the text is not an [`ElementId`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is not the id of a list element; reading the list returns the ids")]
-pub struct NoElementId;
-
-impl Serialize for Mark {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(&format_args!("{:x}.{}", self.identity, self.nth))
-    }
-}
-impl<'de> Deserialize<'de> for Mark {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(from)?;
-        mark_of(&text).ok_or_else(|| serde::de::Error::custom("no mark"))
-    }
-}
-
-fn mark_of(text: &str) -> Option<Mark> {
-    let (identity, nth) = text.split_once('.')?;
-    let identity = u128::from_str_radix(identity, 16).ok()?;
-    Some(Mark { identity, nth: nth.parse().ok()? })
-}
-
-type Path = Vec<(BigRational, Mark)>;
-
-impl ElementId {
-    /// Returns the path of the identifier. The `crdts` crate keeps it private, but can serialize
-    /// it.
-    fn path(&self) -> Path {
-        let json =
-            serde_json::to_value(&self.0).expect("fractions and texts can be written as JSON");
-        serde_json::from_value(json).expect("an identifier is serialized as its path")
-    }
-    fn of_path(path: &Path) -> Option<Self> {
-        serde_json::from_value(serde_json::to_value(path).ok()?).ok().map(Self)
-    }
-
-    /// Returns a place between two elements, which must be in this order.
-    fn between(after: Option<&Self>, before: Option<&Self>, mark: Mark) -> Self {
-        let after = after.map(|id| &id.0);
-        let before = before.map(|id| &id.0);
-        Self(Identifier::between(after, before, mark))
-    }
-}
-
-impl fmt::Display for ElementId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (fraction, mark)) in self.path().iter().enumerate() {
-            let between = if at == 0 { "" } else { ";" };
-            write!(f, "{between}{fraction}@{:x}.{}", mark.identity, mark.nth)?;
-        }
-        Ok(())
-    }
-}
-
-impl FromStr for ElementId {
-    type Err = NoElementId;
-    fn from_str(text: &str) -> Result<Self, NoElementId> {
-        if text.len() <= ELEMENT_ID_BYTES {
-            Self::of_text(text).ok_or(NoElementId)
-        } else {
-            Err(NoElementId)
-        }
-    }
-}
-
-impl ElementId {
-    /// Reads an id of any length. An id between two of the longest ones can be longer than
-    /// [`ELEMENT_ID_BYTES`].
-    fn of_text(text: &str) -> Option<Self> {
-        let step = |step: &str| {
-            let (fraction, mark) = step.split_once('@')?;
-            let fraction: BigRational = fraction.parse().ok()?;
-            (fraction.denom().is_positive()).then_some((fraction, mark_of(mark)?))
-        };
-        let path: Path = text.split(';').map(step).collect::<Option<_>>()?;
-        Self::of_path(&path)
-    }
-}
-
-/// Bytes of memory that an id takes besides its text.
-const ID_BYTES: usize = 128;
+use crate::json::Json;
+use element::{Change, Element};
+use id::{Id, Name, Path, Side};
+use tree::{Link, ROOT, Tree, number_below};
 
 /// Values in an order that is the same in every region.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct List {
-    elements: BTreeMap<ElementId, Element>,
-    /// Number of deleted insertions that are still remembered.
-    gone: usize,
-    /// Number of deleted insertions at which to search for records to drop.
-    look_at: usize,
+    tree: Tree,
+    elements: Vec<Element>,
+    /// Number of the element that was inserted into each slot. Copies of one insertion may have several slots.
+    inserted: Vec<Option<usize>>,
+    /// Number of the first elements, which no clear can change.
+    cleared: usize,
+    /// Edits of which another copy may arrive, each with the element that it names.
+    edits: Copies<Mark, Name>,
 }
-
-/// Insertions at one place with one mark. If a region accepts an insertion although it holds one
-/// with the same identity, it had forgotten the first. The new one is then another insertion, after
-/// the first. Readers see the last one, unless it is deleted. Deleting an insertion also
-/// deletes those before it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Element {
-    insertions: Vec<Insertion>,
-    id_bytes: usize,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Insertion {
-    /// Events that carry the insertion. There are several if a request reached several regions.
-    tags: Vec<Tag>,
-    /// Stamp and tag of the event whose value counts. It is the first in global order.
-    first: (Stamp, Tag),
-    value: Value,
-    /// True if the insertion is deleted. It is still remembered, because a retry in another region
-    /// may arrive later.
-    gone: bool,
-}
-
-impl Element {
-    fn shown(&self) -> Option<&Insertion> {
-        self.insertions.last().filter(|last| !last.gone)
-    }
-    /// Deletes the insertions that were held. Returns how many were not deleted before.
-    fn delete(&mut self, place: &Place<'_>) -> usize {
-        let held = |one: &&mut Insertion| !one.gone && one.tags.iter().any(|tag| place.held(tag));
-        self.insertions.iter_mut().filter(held).map(|one| one.gone = true).count()
-    }
-    /// Drops insertions that are of no use once every region holds them. The last one is kept if
-    /// readers see it.
-    fn settle(&mut self, stable: &Context) {
-        let is_stable = |one: &Insertion| one.tags.iter().any(|tag| is_stable(tag, stable));
-        let stable = self.insertions.iter().take_while(|one| is_stable(one)).count();
-        let kept = usize::from(stable == self.insertions.len() && self.shown().is_some());
-        self.insertions.drain(..stable - kept);
-    }
-}
-
-const GONE_MIN: usize = 32;
 
 impl List {
-    /// Inserts an element between two others, which must be in this order.
-    pub(super) fn insert(
+    pub(super) fn apply(&mut self, action: &Action, place: &Place<'_>, stable: &Context) {
+        match action {
+            Action::Insert { after, before, value } => {
+                self.insert(after.as_ref(), before.as_ref(), value.clone(), place);
+            }
+            Action::Delete(ElementId(Id::Path(path))) => {
+                let slot = self.tree.find(&path.name());
+                if let Some(element) = slot.and_then(|slot| self.element_in(slot)) {
+                    self.change(element, |element| element.clear(place));
+                }
+            }
+            Action::Delete(element) => self.edit(element.name(), Change::Delete, place, stable),
+            Action::Move { element, after, before } => {
+                let mut purpose = Vec::new();
+                element.name().encode(&mut purpose);
+                let slot = self.add_slot(after.as_ref(), before.as_ref(), place.mark, &purpose);
+                self.edit(element.name(), Change::Move(slot), place, stable);
+            }
+            Action::Update { element, member, value } => {
+                let change = Change::Update(member.clone(), value.clone());
+                self.edit(element.name(), change, place, stable);
+            }
+            _ => unreachable!("{} was checked against a list", action.name()),
+        }
+    }
+
+    fn insert(
         &mut self,
         after: Option<&ElementId>,
         before: Option<&ElementId>,
         value: Value,
         place: &Place<'_>,
     ) {
-        let id = ElementId::between(after, before, place.mark);
-        let element = self.elements.entry(id).or_insert_with_key(|id| Element {
-            insertions: Vec::with_capacity(1),
-            id_bytes: id.to_string().len(),
-        });
-        let tag = place.tag.clone();
-        let first = (place.stamp, place.tag.clone());
-        let unheard = |one: &&mut Insertion| !one.tags.iter().any(|tag| place.held(tag));
-        match element.insertions.iter_mut().find(unheard) {
-            Some(same) => {
-                same.tags.push(tag);
-                if first < same.first {
-                    (same.first, same.value) = (first, value);
-                }
+        let (slot, element) = match (path_of(after), path_of(before)) {
+            (Some(after), Some(before)) => {
+                let path = Path::between(after, before, place.mark);
+                let slot = self.tree.add(path.name(), Link::Path(path.into()), ROOT, Side::Right);
+                (slot, self.element_for(slot))
             }
-            None => {
-                element.insertions.push(Insertion { tags: vec![tag], first, value, gone: false });
-            }
-        }
+            _ => self.add_element(after, before, place),
+        };
+        self.cleared = self.cleared.min(element);
+        self.change(element, |element| element.insert(slot, value, place));
     }
 
-    pub(super) fn delete(&mut self, id: &ElementId, place: &Place<'_>, stable: &Context) {
-        if let Some(element) = self.elements.get_mut(id) {
-            self.gone += element.delete(place);
-            if self.gone >= self.look_at.max(GONE_MIN).max(self.elements.len() / 2) {
-                self.settle(stable);
-                self.look_at = 2 * self.gone;
-            }
-        }
+    /// Returns the slot of an insertion, and its element. All copies of a request share the element.
+    ///
+    /// If a region accepts a request although it holds one with the same identity, it had forgotten
+    /// the first. The new one makes an element of the next generation.
+    fn add_element(
+        &mut self,
+        after: Option<&ElementId>,
+        before: Option<&ElementId>,
+        place: &Place<'_>,
+    ) -> (usize, usize) {
+        let marked = self.tree.marked(place.mark).filter_map(|slot| self.element_in(slot));
+        let marked = marked.filter_map(|at| Some((self.elements[at].generation?, at)));
+        let (held, unheard): (Vec<_>, Vec<_>) =
+            marked.partition(|(_, at)| self.elements[*at].is_held(place));
+        let generation = held.iter().map(|(held, _)| held + 1).max().unwrap_or_default();
+        let slot = self.add_slot(after, before, place.mark, &generation.to_le_bytes());
+        let own = self.element_for(slot);
+        self.elements[own].generation = Some(generation);
+        let twin = unheard.into_iter().find(|(of, at)| *of == generation && *at != own);
+        let Some((_, twin)) = twin else { return (slot, own) };
+        let edits = std::mem::take(&mut self.elements[own]);
+        self.elements[twin].absorb(edits);
+        self.inserted[slot] = Some(twin);
+        (slot, twin)
     }
 
+    /// Adds a slot between two others. It becomes a child of the deeper one, which cannot be an ancestor of the other.
+    fn add_slot(
+        &mut self,
+        after: Option<&ElementId>,
+        before: Option<&ElementId>,
+        mark: Mark,
+        purpose: &[u8],
+    ) -> usize {
+        let after = after.map_or(Name::ROOT, ElementId::name);
+        let (parent, side) = match before.map(ElementId::name) {
+            Some(before) if before.depth > after.depth => (before, Side::Left),
+            _ => (after, Side::Right),
+        };
+        let name = parent.child(side, mark, purpose);
+        let parent = self.tree.named(parent);
+        self.tree.add(name, Link::Child, parent, side)
+    }
+
+    fn edit(&mut self, target: Name, change: Change, place: &Place<'_>, stable: &Context) {
+        let element = self.element_called(target);
+        self.elements[element].edit((place.stamp, place.tag.clone()), change);
+        if let Some(surplus) = self.edits.take(place.mark, place.attempt(target), place.held) {
+            let edited = self.element_called(surplus.effect);
+            self.change(edited, |edited| {
+                edited.undo(|tag| tag.nth == place.tag.nth && tag.dot() == surplus.dot);
+            });
+        }
+        self.edits.settle(stable);
+        self.change(element, |element| element.settle(stable));
+    }
+
+    fn element_in(&self, slot: usize) -> Option<usize> {
+        self.inserted.get(slot).copied().flatten()
+    }
+
+    /// Returns the element of a slot, which it adds if there is none.
+    fn element_for(&mut self, slot: usize) -> usize {
+        self.inserted.resize(self.tree.len(), None);
+        *self.inserted[slot].get_or_insert_with(|| {
+            self.elements.push(Element::new(slot));
+            self.elements.len() - 1
+        })
+    }
+
+    fn element_called(&mut self, name: Name) -> usize {
+        let slot = self.tree.named(name);
+        self.element_for(slot)
+    }
+
+    /// Changes an element, and shows it where it is afterwards.
+    fn change(&mut self, number: usize, change: impl FnOnce(&mut Element)) {
+        let element = &mut self.elements[number];
+        change(element);
+        let now = element.is_shown().then(|| element.slot());
+        let before = std::mem::replace(&mut element.shown_at, now);
+        before.inspect(|slot| self.tree.sequence.show(*slot, None));
+        now.inspect(|slot| self.tree.sequence.show(*slot, Some(number)));
+    }
+
+    /// Deletes the elements that the operation's region held.
     pub(super) fn clear(&mut self, place: &Place<'_>) {
-        let deleted = self.elements.values_mut().map(|element| element.delete(place));
-        self.gone += deleted.sum::<usize>();
+        for number in self.cleared..self.elements.len() {
+            self.change(number, |element| element.clear(place));
+        }
+        self.cleared += self.elements[self.cleared..].iter().take_while(|e| e.is_cleared()).count();
     }
 
     pub(super) fn settle(&mut self, stable: &Context) {
-        self.gone = 0;
-        self.elements.retain(|_, element| {
-            element.settle(stable);
-            self.gone += element.insertions.iter().filter(|one| one.gone).count();
-            !element.insertions.is_empty()
-        });
+        self.edits.settle(stable);
+        self.elements.iter_mut().for_each(|element| element.settle(stable));
     }
 
-    pub(super) fn elements(&self) -> impl DoubleEndedIterator<Item = (&ElementId, &Value)> {
-        self.elements.iter().filter_map(|(id, element)| Some((id, &element.shown()?.value)))
+    fn shown(&self) -> impl Iterator<Item = &Element> {
+        self.tree.sequence.elements_from(0).map(|number| &self.elements[number])
     }
+
+    pub(super) fn value(&self) -> Json {
+        let shown = |element: &Element| {
+            Json::object([("id", self.tree.id(element.home).into()), ("value", element.value())])
+        };
+        self.shown().map(shown).collect()
+    }
+
     /// Returns true if the list is as if it had never been written.
     pub(super) fn is_blank(&self) -> bool {
         self.elements.is_empty()
@@ -228,55 +197,47 @@ impl List {
         self.elements.len()
     }
     pub(super) fn memory(&self) -> usize {
-        let insertion =
-            |one: &Insertion| size_of::<Insertion>() + memory::tags(&one.tags) + one.value.bytes();
-        let element = |element: &Element| {
-            ID_BYTES + element.id_bytes + element.insertions.iter().map(insertion).sum::<usize>()
-        };
-        let elements = self.elements.values().map(element);
-        memory::tree::<ElementId, Element>(self.elements.len()) + elements.sum::<usize>()
+        let elements: usize = self.elements.iter().map(Element::memory).sum();
+        size_of::<Self>() + self.tree.memory() + elements + self.edits.memory()
     }
 
     pub(super) fn canonical(&self, out: &mut Vec<u8>) {
-        let shown = || self.elements.iter().filter_map(|(id, e)| Some((id, e.shown()?)));
-        out.put_varint(shown().count() as u64);
-        for (id, insertion) in shown() {
-            out.put_slice_with_len(id.to_string().as_bytes());
-            insertion.value.encode(out);
-            put_canonical_all(&insertion.tags, out);
+        out.put_varint(self.tree.sequence.shown() as u64);
+        for element in self.shown() {
+            out.put_slice_with_len(self.tree.id(element.home).as_bytes());
+            element.canonical(out);
         }
     }
+
     pub(super) fn encode(&self, out: &mut Writer) {
+        self.tree.encode(&mut out.bytes);
         out.bytes.put_varint(self.elements.len() as u64);
-        for (id, element) in &self.elements {
-            out.bytes.put_slice_with_len(id.to_string().as_bytes());
-            out.bytes.put_varint(element.insertions.len() as u64);
-            for insertion in &element.insertions {
-                out.tags(&insertion.tags);
-                out.bytes.put_u64(insertion.first.0.0);
-                out.tag(&insertion.first.1);
-                insertion.value.encode(&mut out.bytes);
-                out.bytes.put_byte(insertion.gone.into());
-            }
+        self.elements.iter().for_each(|element| element.encode(out));
+        for slot in 0..self.tree.len() {
+            out.bytes.put_varint(self.element_in(slot).map_or(0, |number| number as u64 + 1));
         }
+        self.edits.encode(&mut out.bytes);
     }
+
     pub(super) fn decode(from: &mut Loader) -> Result<Self, DecodeError> {
-        let mut list = Self::default();
-        for _ in 0..from.reader.count("elements", 3)? {
-            let text = from.reader.text("element id")?;
-            let id = ElementId::of_text(&text).ok_or(DecodeError::Text { what: "element id" })?;
-            let mut element = Element { insertions: Vec::new(), id_bytes: text.len() };
-            for _ in 0..from.reader.count("insertions", 14)? {
-                let tags = from.tags()?;
-                let first = (Stamp(from.reader.u64("stamp of an insertion")?), from.tag()?);
-                let value = Value::decode(&mut from.reader)?;
-                let gone = from.reader.byte("gone")? != 0;
-                list.gone += usize::from(gone);
-                element.insertions.push(Insertion { tags, first, value, gone });
-            }
-            list.elements.insert(id, element);
-        }
-        list.look_at = 2 * list.gone;
+        let tree = Tree::decode(&mut from.reader)?;
+        let count = from.reader.count("elements", 4)?;
+        let elements = (0..count).map(|_| Element::decode(tree.len(), from));
+        let elements = elements.collect::<Result<_, _>>()?;
+        let inserted = |_| Ok(number_below(count + 1, &mut from.reader)?.checked_sub(1));
+        let inserted = (0..tree.len()).map(inserted).collect::<Result<_, DecodeError>>()?;
+        let edits = Copies::decode(&mut from.reader)?;
+        let mut list = Self { tree, elements, inserted, cleared: 0, edits };
+        (0..count).for_each(|number| list.change(number, |_| {}));
         Ok(list)
+    }
+}
+
+/// Returns the path of a neighbour, or none for an end of the list. Returns `None` for the name of a slot.
+fn path_of(neighbour: Option<&ElementId>) -> Option<Option<&Path>> {
+    match neighbour {
+        None => Some(None),
+        Some(ElementId(Id::Path(path))) => Some(Some(path)),
+        Some(ElementId(Id::Slot(_))) => None,
     }
 }

@@ -21,30 +21,40 @@
 
 mod best;
 mod bounded;
+mod catalog;
+mod copies;
 mod counter;
 mod definition;
 mod field;
 mod list;
+mod map;
 mod memory;
 mod operation;
 mod ordered;
 mod repeats;
+mod selection;
 mod set;
 mod statement;
 mod tag;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod value;
+mod work;
 
-use std::collections::BTreeSet;
-
-pub use definition::{ANY_TYPE, BadDefinition, DEFINITION_BYTES, Definition, Kind};
+pub(crate) use bounded::Amount;
+pub use catalog::Catalog;
+pub(crate) use copies::{Attempt, Copies, Stored, Unstable};
+pub use definition::{ANY_TYPE, BadDefinition, DEFINITION_BYTES, Definition, Kind, Losers, Wins};
 pub use list::{ELEMENT_ID_BYTES, ElementId, NoElementId};
 pub use operation::{Action, BadOperation, EVENT_TYPE, OPERATIONS, Operation, Operations};
 pub(crate) use operation::{RIGHTS_TYPE, context_of_hex, hex_of_context};
 pub use ordered::Ordered;
+pub use selection::{SELECTED_MAX, Selection};
 pub use statement::{BadPayload, BadStatement, Statement};
+pub(crate) use tag::Mark;
 pub use tag::Origins;
+pub use trial::{Dropped, Trial};
 pub use value::{BadValue, VALUE_BYTES, Value};
 
 use crate::codec::{DecodeError, Put, Reader};
@@ -52,12 +62,15 @@ use crate::context::Context;
 use crate::event::{EventId, ProducerTag};
 use crate::happened::Happened;
 use crate::id::Dot;
-use crate::json::Map;
+use crate::json::{Json, Map};
 use crate::planted::{self, Bug};
+use crate::rights;
 use crate::stamp::Stamp;
 use field::Field;
+use list::{Ids, List};
 use statement::{Payload, Scope};
-use tag::{Loader, Mark, Place, Writer};
+use tag::{Loader, Place, Writer};
+use work::Work;
 
 /// Event of the aggregate's stream, with what was known where it was written.
 #[derive(Debug, Clone, Copy)]
@@ -78,6 +91,8 @@ pub struct Input<'a> {
     pub payload: &'a [u8],
     /// Time and region that the event names itself, for `@time` and `@region`.
     pub happened: Happened<'a>,
+    /// True if the event has [`rights::MARK`].
+    pub is_marked: bool,
 }
 
 impl Input<'_> {
@@ -90,13 +105,19 @@ impl Input<'_> {
             held: self.held,
             observed: None,
             undone: false,
+            is_marked: self.is_marked,
         }
     }
 
+    fn payload(&self) -> Payload<'_> {
+        Payload::new(self.payload)
+    }
+
     /// Returns the parts of the event that statements can read.
-    fn scope<'a>(&'a self, ordered: &'a [Value]) -> Scope<'a> {
+    fn scope<'a>(&'a self, payload: &'a Payload<'a>, ordered: &'a [Value]) -> Scope<'a> {
         Scope {
-            payload: Payload::new(self.payload),
+            payload,
+            item: None,
             stream: self.stream,
             kind: self.kind,
             region: self.happened.region.unwrap_or(self.dot.origin.region.as_str()),
@@ -148,11 +169,22 @@ pub enum BadEvent {
     },
 }
 
+/// Numbers of an event's operations.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Applied {
+    /// Operations that were done.
+    pub done: usize,
+    /// Operations on fields that the definition lacks.
+    pub skipped: usize,
+}
+
 /// Aggregate of one stream, under one definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {
     /// Fields in the order of the definition. Ordered fields are not among them.
     fields: Vec<Field>,
+    /// Latest markers that have ended the bounded counters. A change of rights counts if its region held them all.
+    ends: Vec<Dot>,
     events: u64,
     bad: u64,
 }
@@ -161,78 +193,109 @@ impl State {
     /// Returns the aggregate of a stream without events.
     pub fn new(definition: &Definition) -> Self {
         let fields = definition.merged().map(|(_, kind)| Field::new(kind)).collect();
-        Self { fields, events: 0, bad: 0 }
+        Self { fields, ends: Vec::new(), events: 0, bad: 0 }
     }
 
     /// Applies the next event of the stream. Events may come in any order that puts an event after
     /// everything that its region held. `stable` is a cut that every region held before it wrote
     /// any event that is still to come.
     ///
-    /// An event has its whole effect or none. Returns the number of operations done.
+    /// An operation that does not fit the definition is skipped, and the others of its event count.
     ///
     /// # Errors
-    /// [`BadEvent`]. The event is counted, but has no effect.
+    /// [`BadEvent`]. The event is counted. It has no effect, except for the operations that fit.
     pub fn apply(
         &mut self,
         definition: &Definition,
         input: &Input<'_>,
         stable: &Context,
         origins: &mut Origins,
-    ) -> Result<usize, BadEvent> {
+    ) -> Result<Applied, BadEvent> {
         self.events += 1;
-        if input.kind == RIGHTS_TYPE {
-            return self.apply_rights(definition, input, stable, origins);
-        }
-        let work = Work::of(definition, input).inspect_err(|_| self.bad += 1)?;
-        let undone = work.undone();
-        for ((nth, operation), undone) in work.operations.iter().zip(undone) {
-            let observed = work.observed.as_ref();
-            let place = Place { observed, undone, ..input.place(*nth, origins) };
-            self.carry_out(definition, operation, &place, stable);
-        }
-        Ok(work.operations.len())
+        let mut work = Work::of(definition, input).inspect_err(|_| self.bad += 1)?;
+        self.carry_out(definition, &mut work, input, stable, origins);
+        self.bad += u64::from(work.misfit.is_some());
+        let applied = Applied { done: work.operations.len(), skipped: work.skipped.len() };
+        work.misfit.map_or(Ok(applied), |bad| Err(bad.into()))
     }
 
-    /// Does an operation that was checked.
+    /// Counts an event that is deleted, or deletes. Only bounded counters notice it: rights are
+    /// changed also by a deleted event, and end with a marker that [is marked](rights::MARK).
+    pub fn apply_deleted(&mut self, definition: &Definition, input: &Input<'_>, stable: &Context) {
+        self.events += 1;
+        if !definition.has_bounded_counter() {
+            return;
+        }
+        if rights::ends(input.kind, input.is_marked) {
+            self.ends.retain(|end| !input.held.covers_dot(end));
+            self.ends.push(input.dot.clone());
+            let fields = definition.merged().zip(&mut self.fields);
+            let bounded = fields.filter(|((_, kind), _)| **kind == Kind::BoundedCounter);
+            bounded.for_each(|((_, kind), field)| *field = Field::new(kind));
+        } else if input.kind == RIGHTS_TYPE {
+            let mut work = Work::of(definition, input).unwrap_or_default();
+            work.operations.retain(|(_, operation)| operation.action.is_about_rights());
+            self.carry_out(definition, &mut work, input, stable, &mut Origins::default());
+        }
+    }
+
     fn carry_out(
         &mut self,
         definition: &Definition,
-        operation: &Operation,
-        place: &Place<'_>,
-        stable: &Context,
-    ) {
-        let mut fields = definition.merged().zip(&mut self.fields);
-        let named = fields.find(|((name, _), _)| **name == operation.field);
-        let ((_, kind), field) = named.expect("the operation was checked");
-        field.apply(kind, operation.key.as_deref(), &operation.action, place, stable);
-    }
-
-    /// Applies an event that changes rights, operation by operation. A region that could spend
-    /// rights has spent them, whatever else the event was to do.
-    fn apply_rights(
-        &mut self,
-        definition: &Definition,
+        work: &mut Work,
         input: &Input<'_>,
         stable: &Context,
         origins: &mut Origins,
-    ) -> Result<usize, BadEvent> {
-        let sent = Operations::of_rights(input.payload).inspect_err(|_| self.bad += 1)?;
-        let mut done = 0;
-        let mut wrong = None;
-        for (nth, operation) in (0..).zip(&sent.operations) {
-            if let Err(bad) = operation.check_rights(definition) {
-                wrong = wrong.or(Some(bad));
-                continue;
-            }
-            self.carry_out(definition, operation, &input.place(nth, origins), stable);
-            done += 1;
+    ) {
+        if !self.ends.iter().all(|end| input.held.covers_dot(end)) {
+            work.operations.retain(|(_, operation)| !operation.action.is_about_rights());
         }
-        match wrong {
-            None => Ok(done),
-            Some(bad) => {
-                self.bad += 1;
-                Err(bad.into())
+        for ((nth, operation), undone) in work.operations.iter().zip(work.undone()) {
+            let observed = work.observed.as_ref();
+            let place = Place { observed, undone, ..input.place(*nth, origins) };
+            let mut fields = definition.merged().zip(&mut self.fields);
+            let named = fields.find(|((name, _), _)| **name == operation.field);
+            let ((_, kind), field) = named.expect("the operation was checked");
+            field.apply(kind, operation.key.as_deref(), &operation.action, &place, stable);
+        }
+    }
+
+    /// Rewrites an operation of a request that names a place in a list, by index or by neighbour,
+    /// into the form that events have. Leaves other operations as they are.
+    ///
+    /// # Errors
+    /// A text that says why the list has no such place.
+    pub fn place(&self, definition: &Definition, operation: &mut Json) -> Result<(), String> {
+        self.place_with(definition, operation, Ids::Slots)
+    }
+
+    /// Does the same as [`place`](Self::place), for a log whose format is below 4.
+    ///
+    /// # Errors
+    /// As [`place`](Self::place).
+    pub fn place_for_earlier_releases(
+        &self,
+        definition: &Definition,
+        operation: &mut Json,
+    ) -> Result<(), String> {
+        self.place_with(definition, operation, Ids::Paths)
+    }
+
+    fn place_with(&self, definition: &Definition, json: &mut Json, ids: Ids) -> Result<(), String> {
+        let text = |name: &str| json.get(name).and_then(Json::as_str);
+        let mut fields = definition.merged().zip(&self.fields);
+        let named =
+            fields.find(|((name, kind), _)| Some(&***name) == text("field") && kind.is_list());
+        let field = match named.map(|(_, field)| field) {
+            Some(Field::Map(map)) => text("key").and_then(|key| map.field(key)),
+            field => field,
+        };
+        match (field, json) {
+            (Some(Field::List(list)), Json::Object(operation)) => list.place(operation, ids),
+            (_, Json::Object(operation)) if named.is_some() => {
+                List::default().place(operation, ids)
             }
+            _ => Ok(()),
         }
     }
 
@@ -252,6 +315,14 @@ impl State {
     pub fn value(&self, definition: &Definition) -> Map {
         let fields = definition.merged().zip(&self.fields);
         fields.map(|((name, kind), field)| (name.clone(), field.value(kind))).collect()
+    }
+
+    /// Returns the selected parts of the [`value`](Self::value). The cost does not depend on the other keys of a map.
+    pub fn select(&mut self, definition: &Definition, selection: &Selection) -> Map {
+        let of = |((name, kind), field): ((&String, &Kind), &mut Field)| {
+            Some((name.clone(), selection.of(name, kind, field)?))
+        };
+        definition.merged().zip(&mut self.fields).filter_map(of).collect()
     }
 
     /// Returns the number of events applied, including bad ones.
@@ -283,6 +354,8 @@ impl State {
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::default();
         self.fields.iter().for_each(|field| field.encode(&mut writer));
+        writer.bytes.put_varint(self.ends.len() as u64);
+        self.ends.iter().for_each(|end| Stored::encode(end, &mut writer.bytes));
         writer.finish_state(VERSION, [self.events, self.bad], out);
     }
 
@@ -298,62 +371,12 @@ impl State {
         let ([events, bad], mut loader) = Loader::of_state(VERSION, reader, origins)?;
         let fields = definition.merged().map(|(_, kind)| Field::decode(kind, &mut loader));
         let fields = fields.collect::<Result<_, _>>()?;
+        let reader = &mut loader.reader;
+        let ends = (0..reader.count("ends of counters", 2)?).map(|_| Stored::decode(reader));
+        let ends = ends.collect::<Result<_, _>>()?;
         loader.reader.finish("state")?;
-        Ok(Self { fields, events, bad })
+        Ok(Self { fields, ends, events, bad })
     }
 }
 
-const VERSION: u8 = 3;
-
-/// Operations that an event is to do.
-struct Work {
-    operations: Vec<(u32, Operation)>,
-    observed: Option<Context>,
-}
-
-impl Work {
-    fn of(definition: &Definition, input: &Input<'_>) -> Result<Self, BadEvent> {
-        if input.kind == EVENT_TYPE {
-            let sent = Operations::from_json(input.payload)?;
-            sent.operations.iter().try_for_each(|operation| operation.check_plain(definition))?;
-            // No client can have seen what its region did not hold.
-            let observed = sent.observed.map(|observed| observed.meet(input.held));
-            return Ok(Self { operations: (0..).zip(sent.operations).collect(), observed });
-        }
-        let mut work = Self { operations: Vec::new(), observed: None };
-        let statements = definition.statements(input.kind);
-        let scope = input.scope(&[]);
-        for (nth, statement) in (0..).zip(statements).filter(|(_, of)| of.ordered().is_none()) {
-            let bad = |source| BadEvent::Statement { text: statement.text().to_owned(), source };
-            if let Some(operation) = statement.evaluate(&scope).map_err(bad)? {
-                operation.check(definition)?;
-                work.operations.push((nth, operation));
-            }
-        }
-        Ok(work)
-    }
-
-    /// Returns for each operation whether a later one of the same event removes what it adds to a
-    /// set.
-    fn undone(&self) -> Vec<bool> {
-        let mut taken: BTreeSet<(&str, Option<&Value>)> = BTreeSet::new();
-        let undone = self.operations.iter().rev().map(|(_, Operation { field, key, action })| {
-            let field = field.as_str();
-            let all = taken.contains(&(field, None));
-            let undone = match action {
-                Action::Add(value) => all || taken.contains(&(field, Some(value))),
-                Action::Set(_) | Action::Enable => all,
-                _ => false,
-            };
-            match action {
-                Action::Remove(value) => drop(taken.insert((field, Some(value)))),
-                Action::Set(_) | Action::Disable => drop(taken.insert((field, None))),
-                _ => {}
-            }
-            undone && key.is_none()
-        });
-        let mut undone: Vec<bool> = undone.collect();
-        undone.reverse();
-        undone
-    }
-}
+const VERSION: u8 = 4;

@@ -62,6 +62,24 @@ pub enum Action {
     },
     /// Lists: deletes an element.
     Delete(ElementId),
+    /// Lists: moves an element to the place between two others.
+    Move {
+        /// Element that moves.
+        element: ElementId,
+        /// Element that comes before the place.
+        after: Option<ElementId>,
+        /// Element that comes after the place.
+        before: Option<ElementId>,
+    },
+    /// Lists: changes the value of an element.
+    Update {
+        /// Element that changes.
+        element: ElementId,
+        /// Member of an object that gets the value. `None`: the whole element.
+        member: Option<Box<str>>,
+        /// New value.
+        value: Value,
+    },
     /// Maps: removes the key and everything under it.
     RemoveKey,
     /// All fields: resets the field, as if it had never been written.
@@ -85,6 +103,8 @@ impl Action {
             Self::Disable => "disable",
             Self::Insert { .. } => "insert",
             Self::Delete(_) => "delete",
+            Self::Move { .. } => "move",
+            Self::Update { .. } => "update",
             Self::RemoveKey => "remove-key",
             Self::Clear => "clear",
         }
@@ -161,8 +181,8 @@ pub enum BadOperation {
         /// Problem with the key.
         problem: &'static str,
     },
-    /// Changes of rights to bounded counters have an event type of their own, and such events carry
-    /// nothing else.
+    /// Changes of rights to bounded counters have an event type of their own. Before format 4, such
+    /// events carry nothing else.
     #[error("operation {action:?} on field {field:?} belongs in an event of type {belongs}")]
     Elsewhere {
         /// Name of the field.
@@ -213,34 +233,12 @@ impl Operation {
             });
         }
         match &self.action {
-            Action::Insert { after: Some(after), before: Some(before), .. } if after >= before => {
+            Action::Insert { after: Some(after), before: Some(before), .. }
+                if after.is_not_before(before) =>
+            {
                 Err(BadOperation::Order { field: self.field.clone() })
             }
             _ => Ok(()),
-        }
-    }
-
-    /// Does the same as [`check`](Self::check), for an operation in an event of type
-    /// [`EVENT_TYPE`].
-    pub(super) fn check_plain(&self, definition: &Definition) -> Result<(), BadOperation> {
-        self.check(definition)?;
-        self.check_place(!self.action.is_about_rights(), RIGHTS_TYPE)
-    }
-
-    /// Does the same as [`check`](Self::check), for an operation in an event of type
-    /// [`rights::EVENT_TYPE`](crate::rights::EVENT_TYPE).
-    pub(super) fn check_rights(&self, definition: &Definition) -> Result<(), BadOperation> {
-        self.check(definition)?;
-        self.check_place(self.action.is_about_rights(), EVENT_TYPE)
-    }
-
-    fn check_place(&self, is_right: bool, belongs: &'static str) -> Result<(), BadOperation> {
-        if is_right {
-            Ok(())
-        } else {
-            let field = self.field.clone();
-            let action = self.action.name();
-            Err(BadOperation::Elsewhere { field, action, belongs })
         }
     }
 
@@ -250,6 +248,13 @@ impl Operation {
         json.insert("do".into(), self.action.name().into());
         if let Some(key) = &self.key {
             json.insert("key".into(), (&**key).into());
+        }
+        if let Action::Insert { after, before, .. } | Action::Move { after, before, .. } =
+            &self.action
+        {
+            for (name, id) in [("after", after), ("before", before)] {
+                json.extend(id.as_ref().map(|id| (name.into(), id.to_string().into())));
+            }
         }
         match &self.action {
             Action::Increment(by) => drop(json.insert("by".into(), by.into())),
@@ -265,18 +270,18 @@ impl Operation {
             Action::Set(value)
             | Action::Offer(value)
             | Action::Add(value)
-            | Action::Remove(value) => {
+            | Action::Remove(value)
+            | Action::Insert { value, .. } => {
                 json.insert("value".into(), value.to_json());
             }
-            Action::Insert { after, before, value } => {
-                json.insert("value".into(), value.to_json());
-                for (name, id) in [("after", after), ("before", before)] {
-                    if let Some(id) = id {
-                        json.insert(name.into(), id.to_string().into());
-                    }
-                }
+            Action::Delete(element) | Action::Move { element, .. } => {
+                json.insert("element".into(), element.to_string().into());
             }
-            Action::Delete(id) => drop(json.insert("element".into(), id.to_string().into())),
+            Action::Update { element, member, value } => {
+                json.insert("element".into(), element.to_string().into());
+                json.extend(member.as_deref().map(|member| ("member".into(), member.into())));
+                json.insert("value".into(), value.to_json());
+            }
             Action::Enable | Action::Disable | Action::RemoveKey | Action::Clear => {}
         }
         Json::Object(json)
@@ -302,6 +307,7 @@ impl Operation {
                 id.parse::<ElementId>().map(Some).map_err(|error| format!("{name} {error}"))
             }
         };
+        let target = || element("element")?.ok_or_else(|| "element is missing".to_owned());
         let amount = || {
             let by = json.get("by").and_then(Json::as_u64);
             by.filter(|by| *by <= i64::MAX as u64)
@@ -328,20 +334,35 @@ impl Operation {
                 before: element("before")?,
                 value: value()?,
             },
-            "delete" => Action::Delete(element("element")?.ok_or("element is missing")?),
+            "delete" => Action::Delete(target()?),
+            "move" => Action::Move {
+                element: target()?,
+                after: element("after")?,
+                before: element("before")?,
+            },
+            "update" => Action::Update {
+                element: target()?,
+                member: text("member")?.map(Into::into),
+                value: value()?,
+            },
             "remove-key" => Action::RemoveKey,
             "clear" => Action::Clear,
             other => return Err(format!("{other:?} is not an operation")),
         };
         const KNOWN: [&str; 10] =
             ["field", "do", "key", "by", "to", "from", "value", "after", "before", "element"];
-        if let Some(unknown) = json.keys().find(|name| !KNOWN.contains(&name.as_str())) {
+        let is_known = |name: &str| {
+            KNOWN.contains(&name) || (name == "member" && matches!(action, Action::Update { .. }))
+        };
+        if let Some(unknown) = json.keys().find(|name| !is_known(name)) {
             return Err(format!("{unknown:?} is not a known part of an operation"));
         }
         let field = text("field")?.ok_or("field is missing")?.to_owned();
         let key = text("key")?;
-        if key.is_some_and(|key| key.len() > VALUE_BYTES) {
-            return Err(format!("key has more than {VALUE_BYTES} bytes"));
+        for name in ["key", "member"] {
+            if text(name)?.is_some_and(|text| text.len() > VALUE_BYTES) {
+                return Err(format!("{name} has more than {VALUE_BYTES} bytes"));
+            }
         }
         Ok(Self { field, key: key.map(Into::into), action })
     }
@@ -365,12 +386,17 @@ pub struct Operations {
 impl Operations {
     /// Returns the payload as JSON.
     pub fn to_json(&self) -> String {
+        Json::Object(self.to_members()).to_string()
+    }
+
+    /// Returns the members of the payload. Readers ignore further ones.
+    pub fn to_members(&self) -> Map {
         let mut json = Map::new();
         json.insert("do".into(), self.operations.iter().map(Operation::to_json).collect());
         if let Some(observed) = &self.observed {
             json.insert("observed".into(), hex_of_context(observed).into());
         }
-        Json::Object(json).to_string()
+        json
     }
 
     /// Reads a payload.
@@ -383,10 +409,13 @@ impl Operations {
 
     /// Reads the payload of an event of type [`rights::EVENT_TYPE`](crate::rights::EVENT_TYPE).
     ///
-    /// Rights are applied state, so all versions must accept the same payloads: serde_json can read
-    /// them, amounts have no point or exponent, and a value is as long as serde_json writes it.
-    /// Values have no other effect in such an event.
-    pub(crate) fn of_rights(payload: &[u8]) -> Result<Self, BadOperation> {
+    /// Rights are applied state, so all versions must accept the same payloads, unless the event
+    /// [is marked](crate::rights::MARK): serde_json can read them, amounts have no point or exponent,
+    /// and a value is as long as serde_json writes it. Values have no other effect in such an event.
+    pub(crate) fn of_rights(payload: &[u8], is_marked: bool) -> Result<Self, BadOperation> {
+        if is_marked {
+            return Self::from_json(payload);
+        }
         let mut json: serde_json::Value =
             serde_json::from_slice(payload).map_err(|error| bad(0, &error.to_string()))?;
         let list = json.get_mut("do").and_then(serde_json::Value::as_array_mut);

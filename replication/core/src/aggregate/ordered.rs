@@ -151,21 +151,24 @@ fn changed<'a>(
     statements: impl Iterator<Item = &'a Statement>,
     input: &Input<'_>,
 ) -> Result<BTreeMap<usize, Value>, BadEvent> {
-    let scope = input.scope(before);
+    let payload = input.payload();
+    let scope = input.scope(&payload, before);
     let mut changed: BTreeMap<usize, Value> = BTreeMap::new();
     for statement in statements {
         let at = statement.ordered().expect("the statement is about an ordered field");
-        let now = |changed: &BTreeMap<_, _>| changed.get(&at).unwrap_or(&before[at]).clone();
-        let value = match statement.change(&scope) {
-            Ok(None) => continue,
-            Ok(Some(Change::Set(value))) => Ok(value),
-            // This keeps what earlier statements of the same event have added.
-            Ok(Some(Change::Add(by))) => add(statement.field(), &now(&changed), &by),
-            Err(bad) => Err(bad),
-        };
-        let text = || statement.text().to_owned();
-        let value = value.map_err(|source| BadEvent::Statement { text: text(), source })?;
-        changed.insert(at, value);
+        let bad = |source| BadEvent::Statement { text: statement.text().to_owned(), source };
+        for scope in statement.scopes(scope).map_err(bad)? {
+            let value = match statement.change(&scope).map_err(bad)? {
+                None => continue,
+                Some(Change::Set(value)) => value,
+                // This keeps what earlier statements of the same event have added.
+                Some(Change::Add(by)) => {
+                    let now = changed.get(&at).unwrap_or(&before[at]);
+                    add(statement.field(), now, &by).map_err(bad)?
+                }
+            };
+            changed.insert(at, value);
+        }
     }
     Ok(changed)
 }

@@ -1,29 +1,34 @@
 //! Statements: what an ordinary event does to a field.
 //!
 //! ```text
-//! statement := field [ '[' expr ']' ] what [ 'when' expr ]
+//! statement := field [ '[' expr ']' ] what [ 'for' 'each' path ] [ 'when' expr ]
 //! what      := '+=' expr | '-=' expr | '=' expr | 'offer' expr | 'add' expr | 'remove' expr
 //!            | 'enable' | 'disable' | 'clear' | 'remove-key'
 //! expr      := and { 'or' and }          and := not { 'and' not }       not := 'not' not | compare
 //! compare   := sum [ ( '==' | '!=' | '<' | '<=' | '>' | '>=' ) sum ]
-//! sum       := term { ( '+' | '-' ) term }
+//! sum       := product { ( '+' | '-' ) product }                        product := term { '*' term }
 //! term      := path | '@stream' | '@type' | '@region' | '@time' | number | "text" | 'true' | 'false'
 //!            | 'null' | 'exists' path | '(' expr ')' | ( 'min' | 'max' ) '(' expr ',' expr ')' | field
-//! path      := '$' { '.' name | '[' number ']' | '["name"]' }
+//! path      := ( '$' | '@item' ) { '.' name | '[' number ']' | '["name"]' }
 //! ```
-//! Sums are exact. If the payload has nothing at a path, the event is bad, except after
+//! Sums and products are exact. If the payload has nothing at a path, the event is bad, except after
 //! `exists`. Only ordered fields can be read, and only by statements that change an ordered field.
+
+mod path;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use super::definition::{Kind, NoSuchPlace, ordered};
-use super::operation::{Action, Operation};
+use super::operation::{Action, OPERATIONS, Operation};
 use super::value::{BadValue, Value};
 use crate::json::{Json, Number, SUM_PLACES};
+use path::{Path, Step};
 
 /// Largest size of a statement in bytes.
 const STATEMENT_BYTES: usize = 1024;
+/// Largest number of items in a loop.
+pub(super) const ITEMS: usize = OPERATIONS;
 /// Largest number of expressions nested within each other.
 const DEPTH: usize = 16;
 
@@ -122,17 +127,22 @@ pub enum BadPayload {
     /// A sum, or a part of it, has too many digits.
     #[error("{0} needs more than {SUM_PLACES} digits before or after the point")]
     Overflow(String),
+    /// The array of a loop is too long.
+    #[error("{0} has more than {ITEMS} items")]
+    TooMany(String),
     /// No field can hold the value.
     #[error(transparent)]
     Value(#[from] BadValue),
 }
 
 /// Parts of an event that a statement can read.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Scope<'a> {
     /// Payload. It is parsed only when a path needs it, so events with any other payload can be
     /// counted too.
-    pub(crate) payload: Payload<'a>,
+    pub(crate) payload: &'a Payload<'a>,
+    /// Present item of a loop.
+    pub(crate) item: Option<&'a Json>,
     pub(crate) stream: &'a str,
     pub(crate) kind: &'a str,
     pub(crate) region: &'a str,
@@ -172,6 +182,8 @@ pub struct Statement {
     key: Option<Expr>,
     verb: Verb,
     argument: Option<Expr>,
+    /// Array for each of whose items the statement applies.
+    each: Option<Path>,
     when: Option<Expr>,
 }
 
@@ -242,6 +254,23 @@ impl Statement {
         })
     }
 
+    /// Returns true if the statement has a product or a loop.
+    pub(super) fn multiplies_or_loops(&self) -> bool {
+        let mut tokens = tokens(&self.text).into_iter().flatten();
+        self.each.is_some() || tokens.any(|(_, token)| token == Token::Sign("*"))
+    }
+
+    /// Returns the scopes in which the statement applies: that of the event, or one for each item.
+    pub(super) fn scopes<'a>(
+        &self,
+        scope: Scope<'a>,
+    ) -> Result<impl Iterator<Item = Scope<'a>> + use<'a>, BadPayload> {
+        let items = self.each.as_ref().map(|each| each.items(&scope)).transpose()?;
+        let looped =
+            items.into_iter().flatten().map(move |item| Scope { item: Some(item), ..scope });
+        Ok(items.is_none().then_some(scope).into_iter().chain(looped))
+    }
+
     /// Reads a statement about one of `fields`.
     ///
     /// # Errors
@@ -252,7 +281,8 @@ impl Statement {
         }
         let tokens = tokens(text)?;
         let end = text.len();
-        let mut parser = Parser { tokens, next: 0, end, depth: 0, fields, field: String::new() };
+        let mut parser =
+            Parser { tokens, next: 0, end, depth: 0, fields, field: String::new(), item_at: None };
         let field = match parser.take() {
             Some(Token::Word(word)) => (*word).to_owned(),
             _ => return Err(parser.wrong_last("a statement begins with the name of a field")),
@@ -272,12 +302,18 @@ impl Statement {
             )
         })?;
         let argument = if verb.takes_argument() { Some(parser.expr()?) } else { None };
+        let each = parser.each()?;
         let when = if parser.accept(&Token::Word("when")) { Some(parser.expr()?) } else { None };
         if parser.take().is_some() {
             return Err(parser.wrong_last("nothing more is expected"));
         }
+        if let Some(at) = parser.item_at.filter(|_| each.is_none()) {
+            let problem = "@item needs a loop, such as: for each $.lines".to_owned();
+            return Err(BadStatement::Grammar { at, problem });
+        }
         let ordered = ordered(fields).position(|(name, _)| *name == field);
-        let statement = Self { text: text.to_owned(), field, ordered, key, verb, argument, when };
+        let statement =
+            Self { text: text.to_owned(), field, ordered, key, verb, argument, each, when };
         statement.check(fields)?;
         Ok(statement)
     }
@@ -396,8 +432,8 @@ impl Statement {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Expr {
     Constant(Value),
-    Path(Vec<Step>),
-    Exists(Vec<Step>),
+    Path(Path),
+    Exists(Path),
     Stream,
     Type,
     Region,
@@ -411,16 +447,11 @@ enum Expr {
     Max(Box<[Expr; 2]>),
     Plus(Box<[Expr; 2]>),
     Minus(Box<[Expr; 2]>),
+    Times(Box<[Expr; 2]>),
     Compare(Comparison, Box<[Expr; 2]>),
     And(Box<[Expr; 2]>),
     Or(Box<[Expr; 2]>),
     Not(Box<Expr>),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Step {
-    Name(String),
-    At(usize),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -433,34 +464,12 @@ enum Comparison {
     GreaterOrEqual,
 }
 
-fn path_text(steps: &[Step]) -> String {
-    let mut text = String::from("$");
-    for step in steps {
-        match step {
-            Step::Name(name) => text.extend([".", name.as_str()]),
-            Step::At(at) => text.push_str(&format!("[{at}]")),
-        }
-    }
-    text
-}
-
-fn follow<'a>(payload: &'a Json, steps: &[Step]) -> Option<&'a Json> {
-    steps.iter().try_fold(payload, |json, step| match step {
-        Step::Name(name) => json.get(name.as_str()),
-        Step::At(at) => json.as_array()?.get(*at),
-    })
-}
-
 impl Expr {
     fn evaluate(&self, scope: &Scope<'_>) -> Result<Value, BadPayload> {
         Ok(match self {
             Self::Constant(value) => value.clone(),
-            Self::Path(steps) => {
-                let found = follow(scope.payload.json()?, steps);
-                let found = found.ok_or_else(|| BadPayload::NoPath(path_text(steps)))?;
-                Value::from_json(found)?
-            }
-            Self::Exists(steps) => Value::Bool(follow(scope.payload.json()?, steps).is_some()),
+            Self::Path(path) => Value::from_json(path.get(scope)?)?,
+            Self::Exists(path) => Value::Bool(path.find(scope)?.is_some()),
             Self::Stream => Value::from(scope.stream),
             Self::Type => Value::from(scope.kind),
             Self::Region => Value::from(scope.region),
@@ -470,6 +479,10 @@ impl Expr {
             Self::Max(sides) => Self::best(sides, scope, Value::max)?,
             Self::Plus(sides) => self.sum(&sides[0].number(scope)?, &sides[1].number(scope)?)?,
             Self::Minus(sides) => self.sum(&sides[0].number(scope)?, &-sides[1].number(scope)?)?,
+            Self::Times(sides) => {
+                let product = sides[0].number(scope)?.checked_mul(&sides[1].number(scope)?);
+                Value::Number(product.ok_or_else(|| BadPayload::Overflow(self.to_text()))?)
+            }
             Self::Compare(comparison, sides) => {
                 let [left, right] = [sides[0].evaluate(scope)?, sides[1].evaluate(scope)?];
                 Value::Bool(match comparison {
@@ -551,8 +564,8 @@ impl Expr {
     fn to_text(&self) -> String {
         match self {
             Self::Constant(value) => value.to_string(),
-            Self::Path(steps) => path_text(steps),
-            Self::Exists(steps) => format!("exists {}", path_text(steps)),
+            Self::Path(path) => path.to_text(),
+            Self::Exists(path) => format!("exists {}", path.to_text()),
             Self::Stream => "@stream".into(),
             Self::Type => "@type".into(),
             Self::Region => "@region".into(),
@@ -562,6 +575,7 @@ impl Expr {
             Self::Max(sides) => format!("max({}, {})", sides[0].to_text(), sides[1].to_text()),
             Self::Plus(sides) => format!("{} + {}", sides[0].to_text(), sides[1].to_text()),
             Self::Minus(sides) => format!("{} - {}", sides[0].to_text(), sides[1].to_text()),
+            Self::Times(sides) => format!("{} * {}", sides[0].to_text(), sides[1].to_text()),
             Self::Compare(..) | Self::And(_) | Self::Or(_) | Self::Not(_) => "the condition".into(),
         }
     }
@@ -575,9 +589,9 @@ enum Token<'a> {
     Text(String),
 }
 
-const SIGNS: [&str; 19] = [
+const SIGNS: [&str; 20] = [
     "+=", "-=", "==", "!=", "<=", ">=", "=", "<", ">", "+", "-", "(", ")", "[", "]", "$", ".", "@",
-    ",",
+    ",", "*",
 ];
 
 fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, BadStatement> {
@@ -649,6 +663,8 @@ struct Parser<'a> {
     fields: &'a BTreeMap<String, Kind>,
     /// Name of the field that the statement changes.
     field: String,
+    /// Place of the first `@item`.
+    item_at: Option<usize>,
 }
 
 impl<'a> Parser<'a> {
@@ -726,16 +742,36 @@ impl<'a> Parser<'a> {
     }
 
     fn sum(&mut self) -> Result<Expr, BadStatement> {
-        let mut left = self.term()?;
+        let mut left = self.product()?;
         loop {
             if self.accept(&Token::Sign("+")) {
-                left = Expr::Plus(Box::new([left, self.term()?]));
+                left = Expr::Plus(Box::new([left, self.product()?]));
             } else if self.accept(&Token::Sign("-")) {
-                left = Expr::Minus(Box::new([left, self.term()?]));
+                left = Expr::Minus(Box::new([left, self.product()?]));
             } else {
                 return Ok(left);
             }
         }
+    }
+
+    fn product(&mut self) -> Result<Expr, BadStatement> {
+        let mut left = self.term()?;
+        while self.accept(&Token::Sign("*")) {
+            left = Expr::Times(Box::new([left, self.term()?]));
+        }
+        Ok(left)
+    }
+
+    /// Reads a loop, if one comes next.
+    fn each(&mut self) -> Result<Option<Path>, BadStatement> {
+        if !self.accept(&Token::Word("for")) {
+            return Ok(None);
+        }
+        if !self.accept(&Token::Word("each")) {
+            return Err(self.wrong("\"each\" is needed"));
+        }
+        self.expect("$")?;
+        self.path(false).map(Some)
     }
 
     fn term(&mut self) -> Result<Expr, BadStatement> {
@@ -747,20 +783,30 @@ impl<'a> Parser<'a> {
             Some(Token::Word("false")) => Expr::Constant(Value::Bool(false)),
             Some(Token::Word("null")) => Expr::Constant(Value::Null),
             Some(Token::Word("exists")) => {
-                self.expect("$")?;
-                Expr::Exists(self.path()?)
+                let is_of_item = self.accept(&Token::Sign("@"));
+                if !is_of_item {
+                    self.expect("$")?;
+                } else if !self.accept(&Token::Word("item")) {
+                    return Err(self.wrong("@item is needed"));
+                }
+                Expr::Exists(self.path(is_of_item)?)
             }
             Some(Token::Sign("-")) => match self.take() {
                 Some(Token::Number(number)) => Expr::Constant(Value::Number(-number.clone())),
                 _ => return Err(self.wrong_last("a number is needed after '-'")),
             },
-            Some(Token::Sign("$")) => Expr::Path(self.path()?),
+            Some(Token::Sign("$")) => Expr::Path(self.path(false)?),
             Some(Token::Sign("@")) => match self.take() {
                 Some(Token::Word("stream")) => Expr::Stream,
                 Some(Token::Word("type")) => Expr::Type,
                 Some(Token::Word("region")) => Expr::Region,
                 Some(Token::Word("time")) => Expr::Time,
-                _ => return Err(self.wrong_last("@stream, @type, @region or @time is needed")),
+                Some(Token::Word("item")) => Expr::Path(self.path(true)?),
+                _ => {
+                    return Err(
+                        self.wrong_last("@stream, @type, @region, @time or @item is needed")
+                    );
+                }
             },
             Some(Token::Sign("(")) => {
                 let inner = self.expr()?;
@@ -803,7 +849,11 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn path(&mut self) -> Result<Vec<Step>, BadStatement> {
+    /// Reads the steps after `$` or `@item`.
+    fn path(&mut self, is_of_item: bool) -> Result<Path, BadStatement> {
+        if is_of_item {
+            self.item_at.get_or_insert(self.tokens[self.next - 2].0);
+        }
         let mut steps = Vec::new();
         loop {
             if self.accept(&Token::Sign(".")) {
@@ -824,7 +874,7 @@ impl<'a> Parser<'a> {
                 }
                 self.expect("]")?;
             } else {
-                return Ok(steps);
+                return Ok(Path { is_of_item, steps });
             }
         }
     }
@@ -851,18 +901,33 @@ mod tests {
     }
 
     fn run(text: &str, payload: &str) -> Result<Option<Operation>, BadPayload> {
-        let payload = Payload::new(payload.as_bytes());
-        let scope =
-            Scope { payload, stream: "a-1", kind: "E", region: "eu", unix_ms: 7, ordered: &[] };
+        let payload = &Payload::new(payload.as_bytes());
+        let scope = Scope {
+            payload,
+            item: None,
+            stream: "a-1",
+            kind: "E",
+            region: "eu",
+            unix_ms: 7,
+            ordered: &[],
+        };
         Statement::parse(text, &fields()).unwrap().evaluate(&scope)
     }
 
     /// Returns the change that a statement makes if `balance` is 10 and `state` has the given
     /// value.
     fn change(text: &str, state: Value, payload: &str) -> Result<Option<Change>, String> {
-        let payload = Payload::new(payload.as_bytes());
+        let payload = &Payload::new(payload.as_bytes());
         let ordered = &[Value::from(10), state];
-        let scope = Scope { payload, stream: "a-1", kind: "E", region: "eu", unix_ms: 7, ordered };
+        let scope = Scope {
+            payload,
+            item: None,
+            stream: "a-1",
+            kind: "E",
+            region: "eu",
+            unix_ms: 7,
+            ordered,
+        };
         let statement = Statement::parse(text, &fields()).unwrap();
         statement.change(&scope).map_err(|bad| bad.to_string())
     }

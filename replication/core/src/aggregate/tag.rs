@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::copies::{Attempt, Stored};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::id::{Dot, Origin, Seq};
@@ -16,12 +17,34 @@ pub(crate) struct Tag {
     pub(crate) nth: u32,
 }
 
+impl Tag {
+    pub(crate) fn dot(&self) -> Dot {
+        Dot { origin: Origin::clone(&self.origin), seq: self.seq }
+    }
+}
+
 /// Identity of an operation across retries. A retry in another region is another event with another
 /// dot, but has the same mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Mark {
     pub(crate) identity: u128,
     pub(crate) nth: u32,
+}
+
+impl Stored for Mark {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u128(self.identity);
+        out.put_varint(self.nth.into());
+    }
+    fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { identity: reader.u128("identity of an operation")?, nth: nth(reader)? })
+    }
+}
+
+fn nth(reader: &mut Reader) -> Result<u32, DecodeError> {
+    let what = "number of an operation";
+    let value = reader.varint(what)?;
+    u32::try_from(value).map_err(|_| DecodeError::Invalid { what, value })
 }
 
 /// Operation on its way into a field.
@@ -36,9 +59,15 @@ pub(crate) struct Place<'a> {
     pub(crate) observed: Option<&'a Context>,
     /// True if a later operation of the same event removes what this one adds.
     pub(crate) undone: bool,
+    /// True if its event has [`rights::MARK`](crate::rights::MARK).
+    pub(crate) is_marked: bool,
 }
 
 impl Place<'_> {
+    /// Returns the operation as one copy of its request.
+    pub(crate) fn attempt<T>(&self, effect: T) -> Attempt<T> {
+        Attempt { stamp: self.stamp, dot: self.tag.dot(), effect }
+    }
     /// Returns true if the region held the other operation when this one was made.
     pub(crate) fn held(&self, other: &Tag) -> bool {
         self.held.seq(&other.origin) >= other.seq || self.follows_in_event(other)
@@ -105,9 +134,9 @@ impl Writer {
         self.bytes.put_varint(tags.len() as u64);
         tags.iter().for_each(|tag| self.tag(tag));
     }
-    pub(crate) fn mark(&mut self, mark: Mark) {
-        self.bytes.put_u128(mark.identity);
-        self.bytes.put_varint(mark.nth.into());
+    pub(crate) fn stamped(&mut self, (stamp, tag): &(Stamp, Tag)) {
+        self.bytes.put_u64(stamp.0);
+        self.tag(tag);
     }
     /// Appends a whole state: its version, its counts of events and bad events, then everything
     /// that was written.
@@ -157,9 +186,7 @@ impl Loader {
         Ok(Self { reader, origins })
     }
     pub(crate) fn nth(&mut self) -> Result<u32, DecodeError> {
-        let value = self.reader.varint("number of an operation")?;
-        let wrong = DecodeError::Invalid { what: "number of an operation", value };
-        u32::try_from(value).map_err(|_| wrong)
+        nth(&mut self.reader)
     }
     pub(crate) fn tag(&mut self) -> Result<Tag, DecodeError> {
         let at = self.reader.varint("origin of a tag")?;
@@ -172,9 +199,8 @@ impl Loader {
         let count = self.reader.count("tags", 3)?;
         (0..count).map(|_| self.tag()).collect()
     }
-    pub(crate) fn mark(&mut self) -> Result<Mark, DecodeError> {
-        let identity = self.reader.u128("identity of an operation")?;
-        Ok(Mark { identity, nth: self.nth()? })
+    pub(crate) fn stamped(&mut self) -> Result<(Stamp, Tag), DecodeError> {
+        Ok((Stamp(self.reader.u64("stamp of an operation")?), self.tag()?))
     }
 }
 

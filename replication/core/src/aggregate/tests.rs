@@ -1,7 +1,11 @@
 //! Aggregates in several regions that write at the same time: equal in the end, and equal to what
 //! the definition of each type says.
 
+mod changes;
+mod counters;
+mod lists;
 mod numbers;
+mod selections;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,6 +62,7 @@ impl Made {
             kind: EVENT_TYPE,
             payload: payload.as_bytes(),
             happened: Default::default(),
+            is_marked: true,
         };
         state.apply(definition, &input, stable, &mut Origins::default()).unwrap();
     }
@@ -206,8 +211,8 @@ impl World {
         let fields: Vec<_> = self.definition.fields.iter().collect();
         let (field, kind) = fields.choose(rng).unwrap();
         let key =
-            matches!(kind, Kind::Map(_)).then(|| format!("k{}", rng.random_range(0..2)).into());
-        let inner = if let Kind::Map(inner) = kind { inner } else { *kind };
+            matches!(kind, Kind::Map(..)).then(|| format!("k{}", rng.random_range(0..2)).into());
+        let inner = if let Kind::Map(inner, _) = kind { inner } else { *kind };
         let may_clear = !matches!(kind, Kind::GCounter | Kind::GSet);
         if may_clear && rng.random_bool(0.15) {
             let by_key = key.is_some() && rng.random_bool(0.7);
@@ -233,7 +238,7 @@ impl World {
                 };
                 list_action(rng, list.as_array().unwrap())
             }
-            Kind::Map(_) | Kind::Ordered(_) => unreachable!("these types are never under a key"),
+            Kind::Map(..) | Kind::Ordered(_) => unreachable!("these types are never under a key"),
             Kind::BoundedCounter => unreachable!("tests/model checks rights"),
         };
         Operation { field: (*field).clone(), key, action }
@@ -389,7 +394,7 @@ impl<'a> Spec<'a> {
             }
             Kind::List | Kind::Ordered(_) => panic!("these types are checked elsewhere"),
             Kind::BoundedCounter => unreachable!("tests/model checks rights"),
-            Kind::Map(inner) => {
+            Kind::Map(inner, _) => {
                 let mut map = serde_json::Map::new();
                 for key in ["k0", "k1"] {
                     if !self.left(field, Some(key)).is_empty() && **inner != Kind::List {
@@ -473,8 +478,7 @@ impl World {
         }
         let spec = Spec::of(&self.made);
         for (field, kind) in &self.definition.fields {
-            let lists = *kind == Kind::List || *kind == Kind::Map(Box::new(Kind::List));
-            if !lists {
+            if !kind.is_list() {
                 let shown = first.state.field(&self.definition, field).unwrap();
                 assert_eq!(shown, spec.value(kind, field, None), "seed {seed}: {field}");
             }
@@ -708,7 +712,17 @@ fn lists_keep_the_order_in_which_each_region_put_its_elements() {
 fn event<'a>(dot: &'a Dot, held: &'a Context, kind: &'a str, payload: &'a [u8]) -> Input<'a> {
     let identity = identity(None, None, 0, dot);
     let happened = Default::default();
-    Input { dot, stamp: at(dot.seq.0), held, identity, stream: "c-1", kind, payload, happened }
+    Input {
+        dot,
+        stamp: at(dot.seq.0),
+        held,
+        identity,
+        stream: "c-1",
+        kind,
+        payload,
+        happened,
+        is_marked: true,
+    }
 }
 
 fn dot(region: &str, seq: u64) -> Dot {
@@ -726,7 +740,7 @@ fn ordinary_events_change_fields_and_bad_ones_are_only_counted() {
         let input = event(&dot, &held, kind, payload.as_bytes());
         let applied = state.apply(&definition, &input, &Context::new(), &mut origins);
         held.advance(&dot.origin, dot.seq);
-        applied.map_err(|bad| bad.to_string())
+        applied.map(|applied| applied.done).map_err(|bad| bad.to_string())
     };
     assert_eq!(apply(1, "Counted", r#"{"by": 5, "tag": "x"}"#), Ok(3));
     assert_eq!(apply(2, "Counted", r#"{"by": -2}"#), Ok(2));
@@ -743,7 +757,11 @@ fn ordinary_events_change_fields_and_bad_ones_are_only_counted() {
         r#"field "grown" is a g-counter, which does not support "increment"; it supports increment, by 0 or more"#
     );
     let value = state.value(&definition);
-    assert_eq!([&value["n"], &value["tags"]], [&json!(3), &json!(["x"])]);
+    assert_eq!(
+        [&value["n"], &value["tags"]],
+        [&json!(4), &json!(["x"])],
+        "the increment that fits counts"
+    );
     assert_eq!((state.events(), state.bad()), (6, 3));
 }
 

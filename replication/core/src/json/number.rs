@@ -135,6 +135,19 @@ impl Number {
         Decimal::new(&(scaled(&a) + scaled(&b)).to_string(), exponent).into_number()
     }
 
+    /// Returns the exact product, if it and both numbers are [summable](Self::is_summable).
+    pub fn checked_mul(&self, other: &Self) -> Option<Self> {
+        if let Some(product) = self.as_i64().zip(other.as_i64()).and_then(|(a, b)| a.checked_mul(b))
+        {
+            return Some(product.into());
+        }
+        let [a, b] = [self.decimal(), other.decimal()];
+        let product =
+            || Decimal::new(&(a.units() * b.units()).to_string(), a.exponent + b.exponent);
+        let product = (self.is_summable() && other.is_summable()).then(|| product().into_number());
+        product.filter(Self::is_summable)
+    }
+
     /// Returns true if the number is `divisor` times a whole number.
     pub fn is_multiple_of(&self, divisor: &Self) -> bool {
         let [own, divisor] = [self.decimal(), divisor.decimal()];

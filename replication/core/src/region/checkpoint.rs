@@ -41,6 +41,7 @@ const FINALIZED: u8 = 10;
 /// Flags of the optional parts, in [`VERSION`].
 const HAS_ACCESS: u8 = 1;
 const HAS_RESIDENCY: u8 = 2;
+const HAS_MARKED_RIGHTS: u8 = 4;
 
 /// Bytes of streams after which a new part begins.
 const PART_BYTES: usize = 1024 * 1024;
@@ -59,6 +60,7 @@ pub struct Snapshot {
     /// Part that is there if the log has the stream of access. An older checkpoint of such a log lacks it, and is not read.
     access: Option<Access>,
     residency: Option<Rules>,
+    marked_rights: Option<Vec<u8>>,
     signatures: Signatures,
 }
 
@@ -93,10 +95,12 @@ impl Snapshot {
         if self.numbered.is_none() {
             let access = self.access.as_ref().map_or(0, |_| HAS_ACCESS);
             let residency = self.residency.as_ref().map_or(0, |_| HAS_RESIDENCY);
-            self.after_streams.put_byte(access | residency);
+            let rights = self.marked_rights.as_ref().map_or(0, |_| HAS_MARKED_RIGHTS);
+            self.after_streams.put_byte(access | residency | rights);
         }
         self.access.iter().for_each(|access| access.encode(&mut self.after_streams));
         self.residency.iter().for_each(|rules| rules.encode(&mut self.after_streams));
+        self.marked_rights.iter().for_each(|rights| self.after_streams.put(rights));
         self.signatures.encode(&mut self.after_streams);
         parts.extend([part.into(), self.after_streams.into()]);
         parts
@@ -120,7 +124,11 @@ impl Region {
         let mut before_streams = Vec::with_capacity(4096);
         // A rule can come from another region before this log is finalized.
         let residency = (!self.residency.is_empty()).then(|| self.residency.clone());
-        let is_numbered = self.format == Format::BASE && !are_apart && residency.is_none();
+        let marked_rights = self.rights.encode_marked();
+        let is_numbered = self.format == Format::BASE
+            && !are_apart
+            && residency.is_none()
+            && marked_rights.is_none();
         if is_numbered {
             before_streams.put_byte(NUMBERED);
         } else {
@@ -168,6 +176,7 @@ impl Region {
             retention: self.retention.clone(),
             access: has_access.then(|| self.access.clone()),
             residency,
+            marked_rights,
             signatures: self.signatures.clone(),
         }
     }
@@ -240,6 +249,9 @@ impl Region {
         }
         if parts & HAS_RESIDENCY != 0 {
             region.residency = Rules::decode(&mut reader)?;
+        }
+        if parts & HAS_MARKED_RIGHTS != 0 {
+            region.rights.decode_marked(&mut reader)?;
         }
         if planted::is(Bug::ResidencyNotInCheckpoint) {
             region.residency = Rules::default();

@@ -336,6 +336,10 @@ impl Requests {
         Some(tag.epoch < producer.epoch || (tag.epoch == producer.epoch && is_known()))
     }
 
+    pub(super) fn receipt_of_event(&self, stream: &str, id: EventId) -> Option<Arc<Receipt>> {
+        self.find(&Name::Event(StreamKey::of(stream), id)).map(|record| Arc::clone(&record.receipt))
+    }
+
     pub(super) fn receipt_of(&self, tag: ProducerTag) -> Option<Arc<Receipt>> {
         self.find(&Name::Sequence(tag)).map(|record| Arc::clone(&record.receipt))
     }

@@ -18,7 +18,7 @@ use crate::refusal::{Inactive, Refusal, listed};
 use crate::region::{Region, Versions};
 use crate::residency::Rule;
 use crate::retention::TOMBSTONED;
-use crate::rights::{self, Share};
+use crate::rights::{self, Share, Written};
 use crate::stamp::Stamp;
 use crate::system::SystemStream;
 
@@ -99,7 +99,7 @@ impl Overlay {
     fn rights(&self, region: &Region, share: &Share) -> u128 {
         match self.rights.get(share) {
             Some((held, _)) => *held,
-            None => region.rights().of(&share.region, &share.counter),
+            None => region.rights().held(&share.region, &share.counter),
         }
     }
 
@@ -122,10 +122,11 @@ impl Overlay {
         region: &Region,
         dot: &Dot,
         stamp: Stamp,
-        (stream, kind, payload): (&str, &str, &[u8]),
+        event: Written<'_>,
         way: &mut OnItsWay,
     ) {
         use SystemStream::*;
+        let Written { stream, kind, payload, .. } = event;
         match SystemStream::of(stream) {
             Some(Home(_)) => {
                 let change = Change::read(stream, kind, payload).ok();
@@ -151,29 +152,41 @@ impl Overlay {
                 Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_)
                 | Topic(_) | Partitions | Retention | Metadata | Forgotten | Savepoint | Prepared
                 | ProtocolState | Unknown,
-            ) => self.note_by_type(region, dot, (stream, kind, payload), way),
+            ) => self.note_by_type(region, dot, event, way),
         }
     }
 
-    fn note_by_type(
-        &mut self,
-        region: &Region,
-        dot: &Dot,
-        (stream, kind, payload): (&str, &str, &[u8]),
-        way: &mut OnItsWay,
-    ) {
-        if kind == TOMBSTONED {
+    fn note_by_type(&mut self, region: &Region, dot: &Dot, event: Written<'_>, way: &mut OnItsWay) {
+        let stream = event.stream;
+        if event.kind == TOMBSTONED {
             way.tombstones.push(stream.into());
             self.tombstones.insert(stream.into(), ((), way.ticket));
-        } else if kind == rights::EVENT_TYPE {
-            for (share, change) in
-                rights::steps(&dot.origin.region, stream, payload).unwrap_or_default()
-            {
+        }
+        if event.ends_counters() {
+            way.ends.push(stream.into());
+            self.ends.insert(stream.into(), ((), way.ticket));
+            let mut shares = region.rights().shares_in(stream);
+            shares.extend(
+                self.rights.keys().filter(|share| *share.counter.stream == *stream).cloned(),
+            );
+            shares.into_iter().for_each(|share| self.put_rights(share, 0, way));
+        } else if event.kind == rights::EVENT_TYPE {
+            // An import that had not seen the end changes nothing. Any other is noticed once it is applied.
+            let has_ended =
+                self.ends.contains_key(stream) || region.rights().has_ended_lately(stream);
+            if has_ended && region.origin() != Some(&dot.origin) {
+                return;
+            }
+            for (share, change) in rights::steps(&dot.origin.region, event).unwrap_or_default() {
                 let held = change.of(self.rights(region, &share)).unwrap_or_default();
-                way.shares.push(share.clone());
-                self.rights.insert(share, (held, way.ticket));
+                self.put_rights(share, held, way);
             }
         }
+    }
+
+    fn put_rights(&mut self, share: Share, held: u128, way: &mut OnItsWay) {
+        way.shares.push(share.clone());
+        self.rights.insert(share, (held, way.ticket));
     }
 }
 
@@ -226,8 +239,8 @@ impl Sequencer {
 
     fn passes_rights(&self, event: &Event) -> bool {
         let own = &self.own.region;
-        let steps = || rights::steps(own, &event.stream, &event.payload).unwrap_or_default();
-        event.kind == rights::EVENT_TYPE
+        let steps = || rights::steps(own, event.into()).unwrap_or_default();
+        rights::only_moves(event.into())
             && matches!(&*steps(), [(to, rights::Change::Gain(_)), _] if to.region != *own)
     }
 
@@ -391,9 +404,17 @@ impl Sequencer {
     fn short(&self, region: &Region, submission: &Submission) -> Option<Refusal> {
         let own = &self.own.region;
         let mut left: HashMap<Share, u128> = HashMap::new();
-        let events = submission.request.events.iter();
-        for event in events.filter(|event| event.kind == rights::EVENT_TYPE) {
-            let steps = match rights::steps(own, &event.stream, &event.payload) {
+        let mut ended: Vec<&str> = Vec::new();
+        for event in &submission.request.events {
+            if event.is_of_the_store() && Written::from(event).ends_counters() {
+                left.retain(|share, _| *share.counter.stream != *event.stream);
+                ended.push(&event.stream);
+            }
+            if event.kind != rights::EVENT_TYPE {
+                continue;
+            }
+            let has_ended = ended.contains(&&*event.stream);
+            let steps = match rights::steps(own, event.into()) {
                 Ok(steps) => steps,
                 Err(bad) => return Some(Refusal::BadRights(bad)),
             };
@@ -403,25 +424,36 @@ impl Sequencer {
                 {
                     return Some(refusal);
                 }
-                let predicted = || {
-                    if planted::is(Bug::RightsOfAppliedOnly) {
-                        region.rights().of(&share.region, &share.counter)
-                    } else {
-                        self.overlay.rights(region, &share)
+                let held_in = |of: &RegionName| {
+                    let share = Share { counter: share.counter.clone(), region: of.clone() };
+                    match left.get(&share) {
+                        Some(left) => *left,
+                        None if has_ended => 0,
+                        None if planted::is(Bug::RightsOfAppliedOnly) => {
+                            region.rights().held(of, &share.counter)
+                        }
+                        None => self.overlay.rights(region, &share),
                     }
                 };
-                let held = left.get(&share).copied().unwrap_or_else(predicted);
-                match (change.of(held), change) {
-                    (Some(after), _) => drop(left.insert(share, after)),
-                    (None, rights::Change::Gain(wanted) | rights::Change::Lose(wanted)) => {
-                        return Some(Refusal::RightsShort {
-                            counter: share.counter,
-                            wanted,
-                            held,
-                            asked: Vec::new(),
-                        });
-                    }
+                let held = held_in(&share.region);
+                let debt = if has_ended || self.overlay.ends.contains_key(&*event.stream) {
+                    0
+                } else {
+                    region.rights().debt_at(&share.region, &share.counter, held_in)
+                };
+                let usable = held.saturating_sub(debt);
+                if let rights::Change::Lose(wanted) = change
+                    && usable < wanted.into()
+                {
+                    let counter = share.counter;
+                    return Some(Refusal::RightsShort {
+                        counter,
+                        wanted,
+                        held: usable,
+                        asked: Vec::new(),
+                    });
                 }
+                left.extend(change.of(held).map(|after| (share, after)));
             }
         }
         None
@@ -433,8 +465,7 @@ impl Sequencer {
         for (nth, event) in (0..).zip(&request.events) {
             if event.is_of_the_store() {
                 let dot = Dot { origin: self.own.clone(), seq: first.plus(nth) };
-                let what = (event.stream.as_str(), event.kind.as_str(), &event.payload[..]);
-                self.overlay.note(region, &dot, draft.stamp, what, &mut draft.way);
+                self.overlay.note(region, &dot, draft.stamp, event.into(), &mut draft.way);
             }
         }
     }

@@ -35,6 +35,8 @@ pub(super) struct Overlay {
     pub(super) changing: HashMap<Box<str>, ((), Ticket)>,
     pub(super) settling: Attempts,
     pub(super) tombstones: HashMap<Box<str>, ((), Ticket)>,
+    /// Streams whose counters end.
+    pub(super) ends: HashMap<Box<str>, ((), Ticket)>,
     /// All residency rules, while a change of them is on its way.
     pub(super) residency: Option<(Rules, Ticket)>,
     pub(super) on_their_way: VecDeque<OnItsWay>,
@@ -55,6 +57,8 @@ pub(super) struct OnItsWay {
     pub(super) attempts: Attempts,
     /// Streams that it closes.
     pub(super) tombstones: Vec<Box<str>>,
+    /// Streams whose counters it ends.
+    pub(super) ends: Vec<Box<str>>,
     /// True if it holds votes about the members.
     pub(super) votes: bool,
 }
@@ -71,6 +75,7 @@ impl OnItsWay {
             groups: Vec::new(),
             attempts: Attempts::default(),
             tombstones: Vec::new(),
+            ends: Vec::new(),
             votes: false,
         }
     }
@@ -154,6 +159,7 @@ impl Overlay {
         land(&mut self.moved, &way.moved, way.ticket);
         land(&mut self.rights, &way.shares, way.ticket);
         land(&mut self.changing, &way.groups, way.ticket);
+        land(&mut self.ends, &way.ends, way.ticket);
         land(&mut self.tombstones, &way.tombstones, way.ticket);
         self.residency.take_if(|(_, ticket)| *ticket == way.ticket);
         // Once an attempt has ended, the region refuses it.

@@ -73,8 +73,10 @@ fn is_bookkeeping(event: &Event) -> bool {
         RESOLVED => {
             Resolution::from_json(&event.payload).is_ok_and(|read| is_whole(read.to_json()))
         }
-        rights::EVENT_TYPE => Operations::of_rights(&event.payload)
-            .is_ok_and(|read| read.operations.iter().all(moves) && is_whole(read.to_json())),
+        rights::EVENT_TYPE => {
+            Operations::of_rights(&event.payload, event.metadata.contains_key(rights::MARK))
+                .is_ok_and(|read| read.operations.iter().all(moves) && is_whole(read.to_json()))
+        }
         _ => event.payload.is_empty() && is_read_everywhere(event),
     }
 }

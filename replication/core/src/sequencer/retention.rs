@@ -58,9 +58,9 @@ impl Sequencer {
     /// a closed stream could never leave.
     fn tidies_up(&self, event: &Event) -> bool {
         let own = &self.own.region;
-        let steps = || rights::steps(own, &event.stream, &event.payload).unwrap_or_default();
+        let steps = || rights::steps(own, event.into()).unwrap_or_default();
         event.kind == conflict::RESOLVED
-            || (event.kind == rights::EVENT_TYPE
+            || (rights::only_moves(event.into())
                 && steps().iter().any(|(share, _)| share.region != *own))
     }
 }

@@ -152,6 +152,7 @@ impl World {
             }
             let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
             let input = Input {
+                is_marked: false,
                 dot: &dot,
                 stamp: bundle.stamp(),
                 held: &bundle.header().context,

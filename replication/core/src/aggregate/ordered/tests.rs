@@ -45,6 +45,7 @@ struct Made {
 impl Made {
     fn input(&self) -> Input<'_> {
         Input {
+            is_marked: true,
             dot: &self.dot,
             stamp: self.stamp,
             held: &self.held,
@@ -293,7 +294,17 @@ fn event<'a>(dot: &'a Dot, held: &'a Context, kind: &'a str, payload: &'a str) -
     let identity = identity(None, None, 0, dot);
     let payload = payload.as_bytes();
     let happened = Default::default();
-    Input { dot, stamp: at(dot.seq.0), held, identity, stream: "c-1", kind, payload, happened }
+    Input {
+        dot,
+        stamp: at(dot.seq.0),
+        held,
+        identity,
+        stream: "c-1",
+        kind,
+        payload,
+        happened,
+        is_marked: true,
+    }
 }
 
 fn dot(region: &str, seq: u64) -> Dot {

@@ -79,7 +79,13 @@ fn the_same_events_change_rights_as_in_earlier_versions() {
         (&long("10000.0"), false),
     ] {
         let payload = format!(r#"{{"do":[{{"field":"f",{operation}}}]}}"#);
-        let steps = crate::rights::steps(&origin("eu").region, "c-1", payload.as_bytes());
+        let event = crate::rights::Written {
+            stream: "c-1",
+            kind: RIGHTS_TYPE,
+            payload: payload.as_bytes(),
+            is_marked: false,
+        };
+        let steps = crate::rights::steps(&origin("eu").region, event);
         assert_eq!(steps.is_ok(), counts, "{operation}");
     }
 }

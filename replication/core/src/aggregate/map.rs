@@ -1,0 +1,236 @@
+//! Maps from keys to fields.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::definition::{Kind, Wins};
+use super::field::Field;
+use super::memory;
+use super::operation::Action;
+use super::tag::{Loader, Place, Tag, Writer, is_stable};
+use super::value::Value;
+use crate::codec::{DecodeError, Put};
+use crate::context::Context;
+use crate::json::Json;
+
+/// Least number of operations before the next search. The search runs after as many operations as
+/// there are records, so it costs little for each operation.
+const OPERATIONS_MIN: usize = 32;
+
+/// Keys of a map, with the fields under them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Entries {
+    entries: BTreeMap<Box<str>, Entry>,
+    /// Clears that a write must have seen to count, if removals win.
+    clears: Vec<Tag>,
+    /// Number of operations since the keys were last searched for records to drop.
+    since: usize,
+    /// Number of records that the last search found and kept.
+    left: usize,
+    /// Keys by their values, from the first read of the top on. It is not stored.
+    ranking: Option<Ranking>,
+}
+
+/// Key of a map, with the field under it. The key exists as long as it has an update that counts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Entry {
+    updates: Vec<Tag>,
+    /// Removals that a write must have seen to count, if removals win.
+    removals: Vec<Tag>,
+    field: Field,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Ranking {
+    order: BTreeSet<(Score, Box<str>)>,
+    scores: BTreeMap<Box<str>, Score>,
+    /// Keys that have changed since the last read.
+    stale: BTreeSet<Box<str>>,
+}
+
+/// Value that sorts the best first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Score {
+    Highest(Reverse<Value>),
+    Lowest(Value),
+}
+
+impl Entry {
+    fn new(kind: &Kind) -> Self {
+        Self { updates: Vec::with_capacity(1), removals: Vec::new(), field: Field::new(kind) }
+    }
+
+    fn remove(&mut self, inner: &Kind, wins: Wins, place: &Place<'_>) {
+        match wins {
+            Wins::Write => {
+                self.updates.retain(|update| !place.held(update));
+                self.field.clear(inner, place);
+            }
+            // No write that came before can have seen this removal.
+            Wins::Removal => (self.updates, self.field) = (Vec::new(), Field::new(inner)),
+        }
+    }
+
+    /// Returns true if nothing is left to show or to remember.
+    fn is_blank(&self) -> bool {
+        self.updates.is_empty() && self.removals.is_empty() && self.field.is_blank()
+    }
+
+    fn shown(&self) -> Option<&Field> {
+        (!self.updates.is_empty()).then_some(&self.field)
+    }
+
+    /// Keeps only the last of the updates that every region holds. One is enough, because a later
+    /// removal of the key has seen them all.
+    fn settle(&mut self, stable: &Context) {
+        let last = self.updates.iter().filter(|tag| is_stable(tag, stable)).max().cloned();
+        self.updates.retain(|tag| !is_stable(tag, stable) || Some(tag) == last.as_ref());
+        self.removals.retain(|tag| !is_stable(tag, stable));
+    }
+}
+
+/// Adds an operation to others. An operation that has seen it has also seen those that its region held.
+fn supersede(tags: &mut Vec<Tag>, place: &Place<'_>) {
+    tags.retain(|tag| !place.held(tag));
+    tags.push(place.tag.clone());
+}
+
+impl Entries {
+    pub(super) fn apply(
+        &mut self,
+        (inner, wins): (&Kind, Wins),
+        key: Option<&str>,
+        action: &Action,
+        place: &Place<'_>,
+        stable: &Context,
+    ) {
+        // Under a key, it does not matter what the client had seen. See `Field::clear`.
+        let place = &Place { observed: None, ..place.clone() };
+        if let Some(key) = key {
+            let entry = self.entries.entry(key.into()).or_insert_with(|| Entry::new(inner));
+            if *action == Action::RemoveKey {
+                entry.remove(inner, wins, place);
+                if wins == Wins::Removal {
+                    supersede(&mut entry.removals, place);
+                }
+            } else if self.clears.iter().chain(&entry.removals).all(|tag| place.held(tag)) {
+                supersede(&mut entry.updates, place);
+                entry.field.apply(inner, None, action, place, stable);
+            }
+            if entry.is_blank() {
+                self.entries.remove(key);
+            }
+            self.ranking.take_if(|ranking| {
+                ranking.stale.insert(key.into());
+                ranking.stale.len() > self.entries.len() + OPERATIONS_MIN
+            });
+        } else {
+            self.clear(inner, wins, place);
+        }
+        self.since += 1;
+        if self.since >= self.left.max(OPERATIONS_MIN) {
+            self.settle(inner, stable);
+        }
+    }
+
+    pub(super) fn clear(&mut self, inner: &Kind, wins: Wins, place: &Place<'_>) {
+        self.ranking = None;
+        self.entries.retain(|_, entry| {
+            entry.remove(inner, wins, place);
+            !entry.is_blank()
+        });
+        if wins == Wins::Removal {
+            supersede(&mut self.clears, place);
+        }
+    }
+
+    pub(super) fn settle(&mut self, inner: &Kind, stable: &Context) {
+        (self.since, self.left) = (0, 0);
+        self.clears.retain(|tag| !is_stable(tag, stable));
+        self.entries.retain(|_, entry| {
+            entry.field.settle(inner, stable);
+            entry.settle(stable);
+            self.left += 1 + entry.field.records();
+            !entry.is_blank()
+        });
+    }
+
+    /// Returns the field under a key, also if the key is removed and only records are left.
+    pub(super) fn field(&self, key: &str) -> Option<&Field> {
+        self.entries.get(key).map(|entry| &entry.field)
+    }
+
+    /// Returns the field under a key that exists.
+    pub(super) fn get(&self, key: &str) -> Option<&Field> {
+        self.entries.get(key)?.shown()
+    }
+
+    /// Returns the keys that exist, with their fields.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Field)> {
+        self.entries.iter().filter_map(|(key, entry)| Some((&**key, entry.shown()?)))
+    }
+
+    /// Returns the keys with the best values, the best first. It looks only at keys that have changed since the last call.
+    pub(super) fn top(&mut self, inner: &Kind, count: usize) -> Json {
+        let mut ranking = self.ranking.take().unwrap_or_else(|| Ranking {
+            stale: self.entries.keys().cloned().collect(),
+            ..Ranking::default()
+        });
+        for key in std::mem::take(&mut ranking.stale) {
+            if let Some(old) = ranking.scores.remove(&key) {
+                ranking.order.remove(&(old, key.clone()));
+            }
+            if let Some(value) = self.get(&key).and_then(Field::score) {
+                let is_min = *inner == Kind::Min;
+                let new =
+                    if is_min { Score::Lowest(value) } else { Score::Highest(Reverse(value)) };
+                ranking.scores.insert(key.clone(), new.clone());
+                ranking.order.insert((new, key));
+            }
+        }
+        let row = |(_, key): &(Score, Box<str>)| {
+            Some(Json::object([("key", (&**key).into()), ("value", self.get(key)?.value(inner))]))
+        };
+        let top = ranking.order.iter().take(count).filter_map(row).collect();
+        self.ranking = Some(ranking);
+        top
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        self.entries.is_empty() && self.clears.is_empty()
+    }
+
+    /// Returns the approximate bytes of memory in use. The ranking always counts, because a read may make it.
+    pub(super) fn memory(&self) -> usize {
+        let entries = self.entries.iter().map(|(key, entry)| {
+            3 * key.len() + memory::tags(&entry.updates) + entry.field.memory()
+        });
+        size_of::<Self>()
+            + memory::tree::<Box<str>, Entry>(self.entries.len())
+            + self.entries.len() * 3 * size_of::<(Score, Box<str>)>()
+            + entries.sum::<usize>()
+    }
+
+    pub(super) fn encode(&self, out: &mut Writer) {
+        out.tags(&self.clears);
+        out.bytes.put_varint(self.entries.len() as u64);
+        for (key, entry) in &self.entries {
+            out.bytes.put_slice_with_len(key.as_bytes());
+            out.tags(&entry.updates);
+            out.tags(&entry.removals);
+            entry.field.encode(out);
+        }
+    }
+
+    pub(super) fn decode(inner: &Kind, from: &mut Loader) -> Result<Self, DecodeError> {
+        let clears = from.tags()?;
+        let mut entries = BTreeMap::new();
+        for _ in 0..from.reader.count("keys of a map", 3)? {
+            let key = from.reader.text("key of a map")?;
+            let (updates, removals) = (from.tags()?, from.tags()?);
+            let field = Field::decode(inner, from)?;
+            entries.insert(key.as_str().into(), Entry { updates, removals, field });
+        }
+        Ok(Self { left: entries.len(), entries, clears, since: 0, ranking: None })
+    }
+}

@@ -1,0 +1,248 @@
+//! Changes of definitions, and the forms that a definition can choose.
+
+use super::*;
+
+/// Regions that write to one stream. Each holds its own events, and after [`heal`](Self::heal) all others.
+pub(super) struct Regions {
+    pub(super) definition: Definition,
+    events: Vec<Sent>,
+    healed: usize,
+    /// Identity of the next request. Tests set it back for a retry.
+    pub(super) identity: u128,
+}
+
+#[derive(Clone)]
+pub(super) struct Sent {
+    pub(super) dot: Dot,
+    pub(super) stamp: Stamp,
+    pub(super) held: Context,
+    pub(super) identity: u128,
+    pub(super) kind: &'static str,
+    pub(super) payload: String,
+}
+
+impl Sent {
+    pub(super) fn input(&self) -> Input<'_> {
+        let plain = event(&self.dot, &self.held, self.kind, self.payload.as_bytes());
+        Input { stamp: self.stamp, identity: self.identity, ..plain }
+    }
+}
+
+pub(super) fn defined(fields: Json, on: Json) -> Definition {
+    let json = json!({ "category": "c", "version": 1, "fields": fields, "on": on });
+    Definition::from_json(&json).unwrap()
+}
+
+impl Regions {
+    pub(super) fn new(fields: Json) -> Self {
+        Self { definition: defined(fields, json!({})), events: Vec::new(), healed: 0, identity: 1 }
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.healed = self.events.len();
+    }
+
+    /// Returns the events that a region holds, and then those that it lacks.
+    pub(super) fn log(&self, region: &str) -> (Vec<&Sent>, Vec<&Sent>) {
+        let (shared, apart) = self.events.split_at(self.healed);
+        let (own, others): (Vec<_>, _) =
+            apart.iter().partition(|one| one.dot.origin == origin(region));
+        (shared.iter().chain(own).collect(), others)
+    }
+
+    pub(super) fn append(&mut self, region: &str, kind: &'static str, payload: Json) {
+        let mut held = Context::new();
+        self.log(region).0.iter().for_each(|one| held.advance(&one.dot.origin, one.dot.seq));
+        let dot = dot(region, held.seq(&origin(region)).next().0);
+        let stamp = at(self.events.len() as u64 + 1);
+        let (identity, payload) = (self.identity, payload.to_string());
+        self.events.push(Sent { dot, stamp, held, identity, kind, payload });
+        self.identity += 1;
+    }
+
+    /// Sends operations, placed against the lists that the region holds.
+    pub(super) fn send(&mut self, region: &str, operations: Json) {
+        let state = self.fold(self.log(region).0);
+        let place = |operation: &Json| {
+            let mut json = crate::json::Json::from(operation.clone());
+            state.place(&self.definition, &mut json).unwrap();
+            json.rounded()
+        };
+        let operations: Vec<_> = operations.as_array().unwrap().iter().map(place).collect();
+        self.append(region, EVENT_TYPE, json!({ "do": operations }));
+    }
+
+    pub(super) fn fold<'a>(&self, events: impl IntoIterator<Item = &'a Sent>) -> State {
+        let mut state = State::new(&self.definition);
+        for one in events {
+            if crate::retention::is_marker(one.kind) {
+                state.apply_deleted(&self.definition, &one.input(), &Context::new());
+            } else {
+                let _ = state.apply(
+                    &self.definition,
+                    &one.input(),
+                    &Context::new(),
+                    &mut Origins::default(),
+                );
+            }
+        }
+        state
+    }
+
+    /// Returns the state that all regions reach once they hold all events.
+    pub(super) fn state(&self) -> State {
+        let states = ["asia", "eu", "us"].map(|region| {
+            let (held, others) = self.log(region);
+            self.fold(held.into_iter().chain(others))
+        });
+        let [first, others @ ..] = states;
+        for other in others {
+            assert_eq!(other.value(&self.definition), first.value(&self.definition));
+        }
+        first
+    }
+
+    pub(super) fn value(&self, field: &str) -> Json {
+        self.state().field(&self.definition, field).unwrap()
+    }
+
+    /// Returns what a new definition would drop.
+    fn dropped_by(&self, new: &Definition) -> Option<String> {
+        let mut trial = Trial::of(&self.definition, new)?;
+        self.events.iter().for_each(|one| trial.take(&one.input()));
+        Some(trial.finish().to_string())
+    }
+}
+
+fn shelf() -> Regions {
+    let mut regions = Regions::new(json!({ "on_hand": "pn-counter", "note": "lww-register" }));
+    let note = json!({ "field": "note", "do": "set", "value": "x" });
+    let count = |by: i64| json!({ "field": "on_hand", "do": "increment", "by": by });
+    for operations in [json!([count(40), note]), json!([count(25), note]), json!([count(-3)])] {
+        regions.send("eu", operations);
+    }
+    regions
+}
+
+#[test]
+fn operations_on_a_retired_field_are_skipped_and_the_rest_of_their_events_counts() {
+    let mut regions = shelf();
+    regions.definition = defined(json!({ "on_hand": "pn-counter" }), json!({}));
+    assert_eq!((regions.value("on_hand"), regions.state().bad()), (json!(62), 0));
+    regions.definition = defined(json!({ "on_hand": "pn-counter", "note": "flag" }), json!({}));
+    assert_eq!((regions.value("on_hand"), regions.state().bad()), (json!(62), 2));
+}
+
+#[test]
+fn a_trial_counts_what_a_new_version_would_drop() {
+    let mut regions = shelf();
+    regions.append("eu", "Counted", json!({ "by": 1 }));
+    regions.append("eu", "Counted", json!({ "by": 1, "who": "x" }));
+    let with = |on_hand: &str, more: Json, statement: &[&str]| {
+        let mut fields = json!({ "on_hand": on_hand, "note": "lww-register" });
+        fields.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        regions.dropped_by(&defined(fields, json!({ "Counted": statement })))
+    };
+    assert_eq!(with("pn-counter", json!({ "more": "flag" }), &[]), None);
+    assert_eq!(with("pn-counter", json!({}), &["on_hand += $.by"]).unwrap(), "");
+    assert_eq!(with("g-counter", json!({}), &[]).unwrap(), "1 operation on on_hand");
+    assert_eq!(with("bounded-counter", json!({}), &[]).unwrap(), "3 operations on on_hand");
+    for kind in ["lww-register", "ordered"] {
+        let dropped = with("pn-counter", json!({ "who": kind }), &["who = $.who"]);
+        assert_eq!(dropped.unwrap(), r#"1 event on which "who = $.who" fails"#, "{kind}");
+    }
+    let without = defined(json!({ "on_hand": "pn-counter" }), json!({}));
+    assert_eq!(regions.dropped_by(&without).unwrap(), "2 operations on note");
+}
+
+#[test]
+fn declarations_of_one_version_keep_each_others_fields_in_any_order() {
+    let declare = |region: &str, stamp: u64, version: u32, fields: Json, on: Json| {
+        let json = json!({ "category": "c", "version": version, "fields": fields, "on": on });
+        (dot(region, 1), at(stamp), json.to_string())
+    };
+    let all = [
+        declare("asia", 9, 1, json!({ "old": "flag" }), json!({})),
+        declare(
+            "eu",
+            1,
+            2,
+            json!({ "n": "max", "a": "pn-counter" }),
+            json!({ "E": ["n offer 1", "a += 1"] }),
+        ),
+        declare("us", 2, 2, json!({ "n": "min", "b": "flag" }), json!({ "E": ["n offer 2"] })),
+    ];
+    for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2]] {
+        let mut catalog = Catalog::default();
+        for (dot, stamp, json) in order.map(|at| all[at].clone()) {
+            catalog
+                .take(dot, stamp, "$definition-c", "DefinitionDeclared", json.as_bytes())
+                .unwrap();
+        }
+        let merged = catalog.of("c").unwrap().to_json();
+        assert_eq!(merged["fields"], json!({ "n": "min", "a": "pn-counter", "b": "flag" }));
+        assert_eq!(merged["on"], json!({ "E": ["n offer 2", "a += 1"] }));
+        let mut bytes = Vec::new();
+        catalog.encode(&mut bytes);
+        assert_eq!(Catalog::decode(&mut Reader::new(bytes.into())), Ok(catalog));
+    }
+}
+
+#[test]
+fn a_loop_applies_a_statement_to_each_line_of_an_order() {
+    let mut regions = Regions::new(json!({ "n": "flag" }));
+    let fields =
+        json!({ "qty": "map of pn-counter", "total": "pn-counter", "sum": "ordered from 0" });
+    let on = json!({ "Ordered": [
+        "qty[@item.sku] += @item.qty for each $.lines when exists @item.sku",
+        "total += 1 + @item.price * @item.qty for each $.lines",
+        "sum += @item.qty for each $.lines",
+    ] });
+    regions.definition = defined(fields, on);
+    assert_eq!(regions.definition.to_json()["format"], 4);
+    let tea = json!({ "sku": "tea", "price": 0.1, "qty": 3 });
+    regions.append("eu", "Ordered", json!({ "lines": [tea, tea, { "price": 2, "qty": 1 }] }));
+    regions.append("eu", "Ordered", json!({ "lines": 5 }));
+    regions.append("eu", "Ordered", json!({ "lines": vec![tea; 1001] }));
+    assert_eq!([regions.value("qty"), regions.value("total")], [json!({ "tea": 6 }), json!(5.6)]);
+    assert_eq!(regions.state().bad(), 2);
+    let mut ordered = Ordered::new(&regions.definition);
+    let first = regions.events[0].input();
+    ordered.apply(&regions.definition, &first, &Context::new(), &mut Origins::default()).unwrap();
+    assert_eq!(ordered.value(&regions.definition)["sum"], json!(7));
+    let alone = Statement::parse("total += @item.qty", &regions.definition.fields).unwrap_err();
+    assert_eq!(alone.to_string(), "at byte 9: @item needs a loop, such as: for each $.lines");
+}
+
+#[test]
+fn a_removal_wins_over_concurrent_writes_if_the_map_says_so() {
+    for removal in [
+        json!({ "field": "qty", "key": "tea", "do": "remove-key" }),
+        json!({ "field": "qty", "do": "clear" }),
+    ] {
+        let mut regions = Regions::new(json!({ "qty": "map of pn-counter, remove-wins" }));
+        let add = |by: i64| json!([{ "field": "qty", "key": "tea", "do": "increment", "by": by }]);
+        regions.send("eu", add(3));
+        regions.heal();
+        regions.send("eu", json!([removal]));
+        regions.send("us", add(-1));
+        assert_eq!(regions.value("qty"), json!({}));
+        regions.send("eu", add(2));
+        assert_eq!(regions.value("qty"), json!({ "tea": 2 }));
+    }
+}
+
+#[test]
+fn losers_cannot_be_ignored_by_fields_that_take_nothing_back() {
+    let read = |kind: &str, losers: &str| {
+        let json =
+            json!({ "category": "c", "version": 1, "fields": { "n": kind }, "losers": losers });
+        Definition::from_json(&json).map(|read| read.to_json()).map_err(|bad| bad.to_string())
+    };
+    assert_eq!(read("flag", "ignore").unwrap()["losers"], "ignore");
+    assert_eq!(read("bounded-counter", "count").unwrap()["format"], 4);
+    assert!(read("flag", "drop").unwrap_err().starts_with("losers: is neither"));
+    for kind in ["bounded-counter", "ordered"] {
+        assert!(read(kind, "ignore").unwrap_err().starts_with("losers: cannot be ignored"));
+    }
+}

@@ -1,0 +1,126 @@
+//! Trials of a new definition on stored events: what counts now, and would not count any more.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+
+use super::definition::Definition;
+use super::ordered::Ordered;
+use super::tag::Origins;
+use super::work::Work;
+use super::{BadEvent, Input};
+use crate::context::Context;
+
+/// Number of losses after which a trial ends.
+const LOSSES_MAX: u64 = 10_000;
+/// Number of streams whose ordered fields are tried. Their states are in memory.
+const ORDERED_STREAMS_MAX: usize = 100_000;
+
+/// Operations and events that a new definition would drop.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Dropped {
+    /// Numbers of operations, by field.
+    operations: BTreeMap<String, u64>,
+    /// Numbers of events that would be bad, by the statement or operation that fails.
+    events: BTreeMap<String, u64>,
+}
+
+impl Dropped {
+    /// Returns the number of operations and events.
+    pub fn count(&self) -> u64 {
+        self.operations.values().chain(self.events.values()).sum()
+    }
+
+    /// Adds the result of another trial.
+    pub fn add(&mut self, other: Self) {
+        for (own, other) in
+            [(&mut self.operations, other.operations), (&mut self.events, other.events)]
+        {
+            other.into_iter().for_each(|(name, count)| *own.entry(name).or_default() += count);
+        }
+    }
+}
+
+/// Lists the losses. The text quotes only the definition, because its reader may not be allowed to read events.
+impl fmt::Display for Dropped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let plural = |count: &u64| if *count == 1 { "" } else { "s" };
+        let operations = self.operations.iter();
+        let operations = operations
+            .map(|(field, count)| format!("{count} operation{} on {field}", plural(count)));
+        let events = self.events.iter();
+        let events = events.map(|(what, count)| format!("{count} event{} {what}", plural(count)));
+        let least = if self.count() >= LOSSES_MAX { "at least " } else { "" };
+        write!(f, "{least}{}", operations.chain(events).collect::<Vec<_>>().join(", "))
+    }
+}
+
+/// Trial of a new definition against the one that counts.
+pub struct Trial<'a> {
+    definitions: [&'a Definition; 2],
+    ordered: HashMap<String, [Ordered; 2]>,
+    origins: Origins,
+    dropped: Dropped,
+}
+
+impl<'a> Trial<'a> {
+    /// Begins a trial. Returns `None` if the definitions alone show that nothing can be dropped.
+    pub fn of(old: &'a Definition, new: &'a Definition) -> Option<Self> {
+        let keeps_fields = old.fields.iter().all(|(name, kind)| new.fields.get(name) == Some(kind));
+        let adds_statements = new.on.iter().any(|(event, statements)| {
+            let known = old.on.get(event).into_iter().flatten();
+            statements.iter().any(|new| known.clone().all(|old| old.text() != new.text()))
+        });
+        (!keeps_fields || adds_statements).then(|| Self {
+            definitions: [old, new],
+            ordered: HashMap::new(),
+            origins: Origins::default(),
+            dropped: Dropped::default(),
+        })
+    }
+
+    /// Tries the next event of the category.
+    pub fn take(&mut self, input: &Input<'_>) {
+        let ordered = self.take_ordered(input);
+        let bad = match self.definitions.map(|definition| Work::of(definition, input)) {
+            [Ok(old), Ok(new)] => {
+                let lost = old.operations.into_iter().filter(|(nth, _)| new.skipped.contains(nth));
+                lost.for_each(|(_, lost)| {
+                    *self.dropped.operations.entry(lost.field).or_default() += 1
+                });
+                ordered
+            }
+            [Ok(_), Err(bad)] => Some(bad),
+            [Err(_), _] => ordered,
+        };
+        let what = match bad {
+            Some(BadEvent::Statement { text, .. }) => format!("on which {text:?} fails"),
+            Some(BadEvent::Operation(bad)) => format!("because {bad}"),
+            None => return,
+        };
+        *self.dropped.events.entry(what).or_default() += 1;
+    }
+
+    /// Returns the problem of an event that is bad for the new ordered fields, and not for the old ones.
+    fn take_ordered(&mut self, input: &Input<'_>) -> Option<BadEvent> {
+        let [old, new] = self.definitions;
+        let has_room = self.ordered.len() < ORDERED_STREAMS_MAX;
+        if new.has_ordered() && has_room && !self.ordered.contains_key(input.stream) {
+            self.ordered.insert(input.stream.to_owned(), self.definitions.map(Ordered::new));
+        }
+        let [before, after] = self.ordered.get_mut(input.stream)?;
+        // A copy of a request is as good or bad as the first, so no record of it is needed.
+        let stable: &Context = input.held;
+        let counted = before.apply(old, input, stable, &mut self.origins).is_ok();
+        after.apply(new, input, stable, &mut self.origins).err().filter(|_| counted)
+    }
+
+    /// Returns true once further events need not be tried.
+    pub fn is_over(&self) -> bool {
+        self.dropped.count() >= LOSSES_MAX
+    }
+
+    /// Returns the result.
+    pub fn finish(self) -> Dropped {
+        self.dropped
+    }
+}
