@@ -99,6 +99,7 @@ fn fold(definition: &Definition, payloads: &[String]) -> anyhow::Result<(Duratio
         let origin = &origins[n as usize % 2];
         let dot = Dot { origin: origin.clone(), seq: Seq(n / 2 + 1) };
         let input = Input {
+            is_marked: false,
             dot: &dot,
             stamp: Stamp(n),
             held: &held,

@@ -1,6 +1,6 @@
 //! Conditions on the fields of aggregates.
 
-use anabranch_core::aggregate::{BadValue, Definition, Kind, Value};
+use anabranch_core::aggregate::{BadValue, Definition, Kind, Selection, Value};
 use anabranch_core::json::{Json, Map};
 use anabranch_proto::convert::invalid;
 use anabranch_proto::v1;
@@ -9,13 +9,20 @@ use tonic::Status;
 
 /// Largest number of conditions of one query.
 const CONDITIONS_MAX: usize = 16;
+/// Part of a bounded counter that is shown only if it is above zero.
+const OVERSOLD: &str = "oversold";
 
 /// Conditions, all of which must hold.
-pub(super) struct Conditions(Vec<Condition>);
+pub(super) struct Conditions {
+    all: Vec<Condition>,
+    selection: Selection,
+}
 
 struct Condition {
     field: String,
-    is_counter: bool,
+    /// Key of a map, or part of another field.
+    member: Option<String>,
+    kind: Kind,
     comparison: Comparison,
     wanted: Value,
 }
@@ -28,24 +35,26 @@ impl Conditions {
                 format!("has {} conditions, at most {CONDITIONS_MAX} are allowed", wire.len());
             return Err(invalid("conditions", &problem, CONDITIONS_MAX as u64, wire.len() as u64));
         }
+        let mut selection = Selection::nothing();
         let read = |(nth, condition): (usize, &v1::Condition)| {
             let path = |part: &str| format!("conditions[{nth}].{part}");
-            let (name, part) = match condition.field.split_once('.') {
-                Some((name, part)) => (name, Some(part)),
-                None => (condition.field.as_str(), None),
+            let wrong_field = |problem: String| invalid(&path("field"), &problem, 0, 0);
+            let (name, key) = Selection::split(&condition.field);
+            let (name, part) = match name.split_once('.') {
+                Some((field, part)) => match (definition.fields.get(field), part) {
+                    (Some(Kind::Ordered(_)), _) | (Some(Kind::BoundedCounter), OVERSOLD) => {
+                        (field, Some(part))
+                    }
+                    _ => (name, None),
+                },
+                None => (name, None),
             };
-            let kind = definition.fields.get(name);
-            let is_ordered = matches!(kind, Some(Kind::Ordered(_)));
-            if is_ordered && !matches!(part, Some("settled" | "tentative")) {
-                let problem = format!("is ordered: say {name}.settled or {name}.tentative");
-                return Err(invalid(&path("field"), &problem, 0, 0));
-            }
-            if kind.is_none() || part.is_some() && !is_ordered {
-                let fields: Vec<_> = definition.fields.keys().map(String::as_str).collect();
-                let category = &definition.category;
-                let fields = fields.join(", ");
-                let problem = format!("is not a field of {category}, which has {fields}");
-                return Err(invalid(&path("field"), &problem, 0, 0));
+            selection.add(definition, name, key).map_err(wrong_field)?;
+            let kind = definition.fields[name].clone();
+            if matches!(kind, Kind::Ordered(_)) && !matches!(part, Some("settled" | "tentative")) {
+                return Err(wrong_field(format!(
+                    "is ordered: say {name}.settled or {name}.tentative"
+                )));
             }
             let comparison = match condition.comparison() {
                 Comparison::Unspecified => {
@@ -56,28 +65,87 @@ impl Conditions {
             let json: Json = serde_json::from_slice(&condition.value).map_err(|error| {
                 invalid(&path("value"), &format!("is not valid JSON: {error}"), 0, 0)
             })?;
-            let is_counter =
-                matches!(kind, Some(Kind::GCounter | Kind::PnCounter | Kind::BoundedCounter));
-            let wanted = value_of(&json, is_counter)
+            let wanted = value_of(&json, is_counter(&kind))
                 .map_err(|error| invalid(&path("value"), &error.to_string(), 0, 0))?;
-            Ok(Condition { field: condition.field.clone(), is_counter, comparison, wanted })
+            let member = key.or(part).map(str::to_owned);
+            Ok(Condition { field: name.to_owned(), member, kind, comparison, wanted })
         };
-        Ok(Self(wire.iter().enumerate().map(read).collect::<Result<_, _>>()?))
+        let all = wire.iter().enumerate().map(read).collect::<Result<_, _>>()?;
+        Ok(Self { all, selection })
     }
 
-    /// Returns whether all of them hold for an aggregate.
+    /// Returns the parts of an aggregate that the conditions look at.
+    pub(super) fn selection(&self) -> Selection {
+        self.selection.clone()
+    }
+
+    /// Returns whether all of them hold for these parts of an aggregate.
     pub(super) fn hold(&self, fields: &Map) -> bool {
-        let part = |(name, part): (&str, &str)| fields.get(name)?.get(part);
-        let of = |field: &str| fields.get(field).or_else(|| part(field.split_once('.')?));
-        self.0.iter().all(|condition| match of(&condition.field) {
-            Some(Json::Array(members)) => match condition.comparison {
-                // None of them is.
-                Comparison::NotEqual => members.iter().all(|one| holds(one, condition)),
-                _ => members.iter().any(|one| holds(one, condition)),
-            },
-            Some(value) => holds(value, condition),
-            None => false,
+        self.all.iter().all(|condition| {
+            fields.get(&condition.field).is_some_and(|field| condition.holds_for_field(field))
         })
+    }
+}
+
+impl Condition {
+    fn holds_for_field(&self, field: &Json) -> bool {
+        match (&self.member, &self.kind, field) {
+            (Some(member), kind, _) => match field.get(member) {
+                Some(member) => self.holds_for_members(member),
+                None if *kind == Kind::BoundedCounter => self.holds(&0.into()),
+                None => self.comparison == Comparison::NotEqual,
+            },
+            // A whole map can equal an object.
+            (None, Kind::Map(..), Json::Object(map))
+                if !matches!(self.wanted, Value::Object(_)) =>
+            {
+                self.among(map.values().map(|value| self.holds_for_members(value)))
+            }
+            (None, Kind::BoundedCounter, _) => {
+                field.get("value").is_some_and(|value| self.holds(value))
+            }
+            (None, ..) => self.holds_for_members(field),
+        }
+    }
+
+    fn holds_for_members(&self, json: &Json) -> bool {
+        let Json::Array(members) = json else { return self.holds(json) };
+        // Elements of lists are shown with their ids.
+        let holds = |one: &Json| {
+            self.holds(one.get("value").filter(|_| self.kind.is_list()).unwrap_or(one))
+        };
+        self.among(members.iter().map(holds))
+    }
+
+    /// Returns true if one member meets the condition. For "not equal", all must.
+    fn among(&self, mut members: impl Iterator<Item = bool>) -> bool {
+        match self.comparison {
+            Comparison::NotEqual => members.all(|holds| holds),
+            _ => members.any(|holds| holds),
+        }
+    }
+
+    /// Compares two values. Values of different kinds are not equal, and neither is less.
+    fn holds(&self, json: &Json) -> bool {
+        let Ok(value) = value_of(json, is_counter(&self.kind)) else { return false };
+        let wanted = &self.wanted;
+        let alike = std::mem::discriminant(&value) == std::mem::discriminant(wanted);
+        match self.comparison {
+            Comparison::Unspecified => false,
+            Comparison::Equal => value == *wanted,
+            Comparison::NotEqual => value != *wanted,
+            Comparison::Less => alike && value < *wanted,
+            Comparison::LessOrEqual => alike && value <= *wanted,
+            Comparison::Greater => alike && value > *wanted,
+            Comparison::GreaterOrEqual => alike && value >= *wanted,
+        }
+    }
+}
+
+fn is_counter(kind: &Kind) -> bool {
+    match kind {
+        Kind::Map(inner, _) => is_counter(inner),
+        kind => matches!(kind, Kind::GCounter | Kind::PnCounter | Kind::BoundedCounter),
     }
 }
 
@@ -90,27 +158,6 @@ fn value_of(json: &Json, is_counter: bool) -> Result<Value, BadValue> {
     }
 }
 
-/// Compares two values. Values of different kinds are not equal, and neither is less.
-fn holds(json: &Json, Condition { is_counter, comparison, wanted, .. }: &Condition) -> bool {
-    // Elements of lists are shown with their ids, bounded counters with the rights of regions.
-    let beside = |shown: &Map| shown.contains_key("id") || shown.contains_key("rights");
-    let json = match json.as_object() {
-        Some(shown) if shown.len() == 2 && beside(shown) => shown.get("value").unwrap_or(json),
-        _ => json,
-    };
-    let Ok(value) = value_of(json, *is_counter) else { return false };
-    let alike = std::mem::discriminant(&value) == std::mem::discriminant(wanted);
-    match comparison {
-        Comparison::Unspecified => false,
-        Comparison::Equal => value == *wanted,
-        Comparison::NotEqual => value != *wanted,
-        Comparison::Less => alike && value < *wanted,
-        Comparison::LessOrEqual => alike && value <= *wanted,
-        Comparison::Greater => alike && value > *wanted,
-        Comparison::GreaterOrEqual => alike && value >= *wanted,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -119,7 +166,7 @@ mod tests {
 
     fn definition() -> Definition {
         let fields = json!({ "n": "pn-counter", "tags": "or-set", "todo": "list", "last": "lww-register",
-                    "sum": "ordered from 0", "left": "bounded-counter" });
+                    "sum": "ordered from 0", "left": "bounded-counter", "points": "map of max" });
         Definition::from_json(&json!({ "category": "c", "version": 1, "fields": fields })).unwrap()
     }
 
@@ -135,7 +182,7 @@ mod tests {
     fn conditions_are_about_values_or_about_members() {
         let fields = json!({ "n": 5, "tags": ["a", "b"], "todo": [{ "id": "x", "value": 7 }], "last": null,
                              "sum": { "settled": 3, "tentative": 8 },
-                             "left": { "value": 3, "rights": { "eu": 3 } } });
+                             "points": { "ada": 9, "a.b": 2 }, "left": { "value": 3, "rights": { "eu": 3 } } });
         let fields = Json::from(fields);
         let fields = fields.as_object().unwrap();
         for (field, comparison, value, wanted) in [
@@ -153,6 +200,12 @@ mod tests {
             ("sum.settled", Comparison::Less, "4", true),
             ("left", Comparison::Greater, "2", true),
             ("left", Comparison::Greater, "3", false),
+            ("left.oversold", Comparison::Equal, "0", true),
+            ("points", Comparison::Greater, "5", true),
+            ("points", Comparison::NotEqual, "2", false),
+            ("points[ada]", Comparison::Greater, "5", true),
+            ("points[a.b]", Comparison::Greater, "5", false),
+            ("points[bob]", Comparison::Less, "5", false),
             ("sum.tentative", Comparison::Less, "4", false),
             ("sum.tentative", Comparison::Equal, "8", true),
         ] {
@@ -170,7 +223,8 @@ mod tests {
         };
         let text = read(condition("m", Comparison::Equal, "1"));
         assert!(
-            text.contains("conditions[0].field") && text.contains("last, left, n, sum, tags, todo"),
+            text.contains("conditions[0].field")
+                && text.contains("last, left, n, points, sum, tags, todo"),
             "{text}"
         );
         for field in ["sum", "sum.now"] {

@@ -1,6 +1,7 @@
 //! Aggregates and their definitions.
 
 use anabranch_base::hex::to_hex;
+use anabranch_core::aggregate::SELECTED_MAX;
 use anabranch_engine::gateway::route::decoded;
 use anabranch_proto::{Message, v1};
 use serde_json::json;
@@ -16,6 +17,7 @@ pub(crate) async fn define(mut call: Call) -> Answer {
         definition: body::read(&call.body)?.json.to_owned().into(),
         deadline_ms: call.query.wait_ms()?,
         session_token: call.session_token.clone(),
+        force: call.query.flag("force")?,
     };
     let defined: v1::DefineResponse =
         call.ask("/anabranch.v1.Aggregates/Define", request.encode_to_vec()).await?.read()?;
@@ -24,10 +26,16 @@ pub(crate) async fn define(mut call: Call) -> Answer {
     ))
 }
 
+fn top(call: &mut Call) -> Result<u32, Failure> {
+    Ok(call.query.number("top", 1, SELECTED_MAX as u32)?.unwrap_or_default())
+}
+
 fn request(call: &mut Call) -> Result<Vec<u8>, Failure> {
     let request = v1::GetAggregateRequest {
         stream: call.name.clone(),
         r#final: call.query.flag("final")?,
+        select: call.query.all("select"),
+        top: top(call)?,
         deadline_ms: call.query.wait_ms()?,
         session_token: call.session_token.clone(),
     };
@@ -62,6 +70,8 @@ pub(crate) async fn list(mut call: Call) -> Answer {
         after: call.query.text("after")?.unwrap_or_default(),
         limit: call.query.limit()?,
         conditions: Vec::new(),
+        select: call.query.all("select"),
+        top: top(&mut call)?,
         deadline_ms: call.query.wait_ms()?,
         session_token: call.session_token.clone(),
     };
@@ -94,9 +104,19 @@ pub(crate) async fn change(mut call: Call) -> Answer {
         session_token: call.session_token.clone(),
     };
     let options = append::options(&call, body, wait_ms)?;
-    let prepared: v1::PrepareResponse =
-        call.ask("/anabranch.v1.Aggregates/Prepare", request.encode_to_vec()).await?.read()?;
-    let session_token = [request.session_token, request.observed].concat().into();
-    let events = Vec::from_iter(prepared.event);
-    append::send(call, v1::AppendRequest { events, session_token, ..options }).await
+    let mut keyed = [v1::NewEvent::default()];
+    let producer = append::apply_key(&call, &mut keyed)?;
+    let [v1::NewEvent { id, .. }] = keyed;
+    let request = v1::OperateRequest {
+        operations: Some(request),
+        id,
+        producer,
+        regions: options.regions,
+        first_sent_ms_ago: options.first_sent_ms_ago,
+        done: options.done,
+        ..v1::OperateRequest::default()
+    };
+    let appended =
+        call.ask("/anabranch.v1.Aggregates/Operate", request.encode_to_vec()).await?.read()?;
+    Ok(show::json(&show::appended(&appended)))
 }

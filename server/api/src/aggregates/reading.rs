@@ -12,7 +12,7 @@ use anabranch_core::{Context, SessionToken};
 use anabranch_engine::gateway::read::covering;
 use anabranch_engine::shard::Shard;
 use anabranch_proto::v1;
-use anabranch_views::aggregates::{AggregateError, Shown};
+use anabranch_views::aggregates::{AggregateError, Parts, Shown};
 use anabranch_views::read::{Target, revisions};
 use tokio::time::Instant;
 use tonic::Status;
@@ -28,6 +28,7 @@ pub(super) struct Reading {
     pub(super) account: Arc<Account>,
     pub(super) shard: Shard,
     pub(super) stream: String,
+    pub(super) parts: Arc<Parts>,
     /// All that the caller has seen, and the part of it that is in the shard.
     pub(super) seen: Context,
     pub(super) session: Context,
@@ -52,7 +53,9 @@ impl Reading {
         let aggregates = self.shard.aggregates();
         let mut tries = TOKEN_TRIES;
         loop {
-            let shown = aggregates.get(&self.stream, &self.session, deadline).await;
+            let shown = aggregates
+                .get_parts(&self.stream, Arc::clone(&self.parts), &self.session, deadline)
+                .await;
             let mut wire = self.shown(shown)?;
             // A token with more of the stream than is shown would let its holder take back what it has
             // not seen.
@@ -72,7 +75,9 @@ impl Reading {
     async fn get_final(&self, deadline: Instant) -> Result<v1::Aggregate, Status> {
         let cut = self.shard.state().order().cut;
         let aggregates = self.shard.aggregates();
-        let shown = aggregates.get_at(&self.stream, &cut, deadline, &self.account).await;
+        let shown = aggregates
+            .get_at(&self.stream, Arc::clone(&self.parts), &cut, deadline, &self.account)
+            .await;
         let mut wire = self.shown(shown)?;
         wire.cut = Some((&cut).into());
         wire.session_token = SessionToken { context: cut }.encode();

@@ -8,7 +8,7 @@ use anabranch_engine::gateway::route::VIA;
 use anabranch_proto::convert::invalid;
 use anabranch_proto::internal::Call;
 use anabranch_proto::{Message, v1};
-use anabranch_views::aggregates::Shown;
+use anabranch_views::aggregates::{Residence, Shown};
 use tonic::{Extensions, Status};
 
 use super::{PREPARE, QUERY};
@@ -36,7 +36,16 @@ impl Via {
 
     /// Refuses an aggregate that lacks a payload, or that may not take this way.
     pub(crate) fn check(&self, shown: &Shown) -> Result<(), Status> {
-        shown.residence.check(&shown.stream, &self.0).map_err(withheld)
+        self.check_residence(&shown.stream, &shown.residence)
+    }
+
+    /// Does the same for anything that is computed from the aggregate of a stream.
+    pub(crate) fn check_residence(
+        &self,
+        stream: &str,
+        residence: &Residence,
+    ) -> Result<(), Status> {
+        residence.check(stream, &self.0).map_err(withheld)
     }
 }
 

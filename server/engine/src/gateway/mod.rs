@@ -31,6 +31,7 @@ mod append;
 pub mod carry;
 mod condition;
 mod counted;
+mod counters;
 mod failure;
 mod first_release;
 pub mod forward;

@@ -141,13 +141,20 @@ impl Gateway {
         if !may_move(shard, &counter, deadline).await {
             return Ok(RightsPassed::default());
         }
-        let mut held =
-            shard.state().region(|region| region.rights().of(self.identity().region(), &counter));
+        let own = self.identity().region();
+        let (mut held, all, debt) = shard.state().region(|region| {
+            let rights = region.rights();
+            let held_in = |region: &RegionName| rights.held(region, &counter);
+            let debt = rights.debt_at(from, &counter, held_in).saturating_sub(held_in(from));
+            (rights.of(own, &counter), held_in(own), debt)
+        });
         for _ in 0..PASS_TRIES {
             let amount = share(held, asked.wanted);
             if amount == 0 {
                 break;
             }
+            // The first rights that the other region gets may have to cover a debt.
+            let amount = u64::try_from(all.min(debt + u128::from(amount))).unwrap_or(amount);
             let left = deadline.saturating_duration_since(Instant::now());
             let call = Call::new(self.own_pass(), Some(left));
             match self.append(call, pass(&counter, amount, from)).await {

@@ -23,6 +23,8 @@ const DIRTY_MAX: usize = 4096;
 const CACHE_BYTES: usize = 64 * 1024 * 1024;
 /// Bytes of the largest state that is kept on disk.
 const KEPT_BYTES_MAX: usize = if cfg!(test) { 64 * 1024 } else { STATE_BYTES_MAX };
+/// Number of uses of other states after which a large one no longer counts as in use.
+const IN_USE: u64 = 10_000;
 /// Bytes that a state takes in the cache besides its content and its stream's name.
 const CACHED_BYTES: usize = 128;
 
@@ -68,6 +70,8 @@ pub(super) struct Cache<S> {
     pinned: usize,
     dirty: usize,
     uses: u64,
+    /// Last stream in use whose state takes more than a quarter of the cache.
+    large: Option<String>,
     room: Part,
 }
 
@@ -108,8 +112,19 @@ impl<S: Foldable> Cache<S> {
         let dirty = 0;
         let uses = 0;
         let room = budget.part(CACHE_BYTES);
-        let cache =
-            Self { definition, prefix, states, origins, entries, bytes, pinned, dirty, uses, room };
+        let cache = Self {
+            definition,
+            prefix,
+            states,
+            origins,
+            entries,
+            bytes,
+            pinned,
+            dirty,
+            uses,
+            large: None,
+            room,
+        };
         let kept = cache.states.get(&cache.key(PROGRESS, ""))?;
         // States without progress are left over from an incomplete write or removal.
         if kept.is_none() && !cache.states.scan(&cache.prefix, None, 1)?.is_empty() {
@@ -186,6 +201,17 @@ impl<S: Foldable> Cache<S> {
         if old.map_or(0, |old| old.without) == deleted.size() {
             return Ok(());
         }
+        self.fold_again(deleted, fold)
+    }
+
+    /// Replaces the state of a stream, which must be loaded, by what `fold` makes.
+    pub(super) fn fold_again(
+        &mut self,
+        deleted: &Without<'_, impl View>,
+        fold: impl FnOnce(Option<&S>, &Definition, &mut Origins) -> Result<S, StoreError>,
+    ) -> Result<(), PassError> {
+        let stream = deleted.stream;
+        let old = self.entries.get(stream);
         let new = fold(old.map(|old| &old.state), &self.definition, &mut self.origins)?;
         deleted.check_folded()?;
         self.change(stream, new.memory(), |state, _, _| *state = new)?;
@@ -215,6 +241,7 @@ impl<S: Foldable> Cache<S> {
             recount(stream, cached, bytes, pinned);
         }
         (cached.dirty, cached.used) = (true, *uses);
+        self.in_use(stream);
         Ok(done)
     }
 
@@ -291,37 +318,52 @@ impl<S: Foldable> Cache<S> {
         Ok(())
     }
 
-    /// Shows up to `limit` states after the stream `after`, sorted by stream name.
-    pub(super) fn page(
-        &mut self,
-        after: Option<&str>,
-        limit: usize,
-        mut show: impl FnMut(&str, &S),
-    ) -> Result<(), StateError> {
+    /// Returns the first stream after `after` that has a state.
+    pub(super) fn next_stream(&self, after: Option<&str>) -> Result<Option<String>, StateError> {
         let after_key = after.map(|stream| self.key(STATE, stream));
-        let kept = self.states.scan(&self.key(STATE, ""), after_key.as_deref(), limit)?;
-        let mut page: BTreeMap<String, Option<Bytes>> = BTreeMap::new();
-        for (key, bytes) in kept {
-            let name = String::from_utf8_lossy(&key[self.prefix.len() + 1..]).into_owned();
-            page.insert(name, Some(bytes));
-        }
+        let kept = self.states.scan(&self.key(STATE, ""), after_key.as_deref(), 1)?;
+        let name = |(key, _): &(Vec<u8>, Bytes)| {
+            String::from_utf8_lossy(&key[self.prefix.len() + 1..]).into_owned()
+        };
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        for (stream, _) in self.entries.range::<str, _>((from, Bound::Unbounded)).take(limit) {
-            page.insert(stream.clone(), None);
+        let cached = self.entries.range::<str, _>((from, Bound::Unbounded)).next();
+        Ok(kept.iter().map(name).chain(cached.map(|(stream, _)| stream.clone())).min())
+    }
+
+    /// Returns the bytes of a state that is in memory.
+    pub(super) fn bytes_of(&self, stream: &str) -> Option<usize> {
+        self.entries.get(stream).map(|cached| cached.bytes)
+    }
+
+    /// Removes a state from memory, unless it has changed.
+    pub(super) fn release(&mut self, stream: &str) {
+        if self.entries.get(stream).is_some_and(|cached| !cached.dirty) {
+            self.bytes -= self.entries.remove(stream).map_or(0, |cached| cached.bytes);
         }
-        for (stream, bytes) in page.into_iter().take(limit) {
-            if let Some(cached) = self.entries.get(&stream) {
-                show(&stream, &cached.state);
-            } else if let Some(bytes) = bytes {
-                show(&stream, &self.decode(bytes).map_err(|_| self.damaged(&stream))?.0);
-            }
+    }
+
+    /// Returns a state that is in memory, for changes that are not kept on disk.
+    pub(super) fn in_use(&mut self, stream: &str) -> Option<&mut S> {
+        let cached = self.entries.get_mut(stream)?;
+        self.uses += 1;
+        cached.used = self.uses;
+        if cached.bytes > self.room.bytes() / 4 && self.large.as_deref() != Some(stream) {
+            self.large = Some(stream.to_owned());
         }
-        Ok(())
+        Some(&mut cached.state)
+    }
+
+    /// Returns the large state that is in use. It does not count as part of the cache: otherwise each
+    /// small change of it would write it, and load it again.
+    fn large(&self) -> Option<(&String, &Cached<S>)> {
+        let large = self.entries.get_key_value(self.large.as_deref()?);
+        large
+            .filter(|(_, cached)| cached.too_large_at.is_none() && self.uses - cached.used < IN_USE)
     }
 
     /// Returns the number of bytes that can be freed.
     fn in_cache(&self) -> usize {
-        self.bytes.saturating_sub(self.pinned)
+        self.bytes.saturating_sub(self.pinned + self.large().map_or(0, |(_, cached)| cached.bytes))
     }
 
     /// Frees a quarter of the cache if it is full. The states that were not used for the longest time go
@@ -330,7 +372,9 @@ impl<S: Foldable> Cache<S> {
         if self.in_cache() <= self.room.bytes() {
             return;
         }
-        let clean = self.entries.iter().filter(|(_, cached)| !cached.dirty);
+        let large = self.large().map(|(stream, _)| stream);
+        let clean =
+            self.entries.iter().filter(|(stream, cached)| !cached.dirty && Some(*stream) != large);
         let mut by_use: Vec<(u64, String)> =
             clean.map(|(stream, cached)| (cached.used, stream.clone())).collect();
         by_use.sort_unstable();
@@ -338,9 +382,7 @@ impl<S: Foldable> Cache<S> {
             if self.in_cache() <= self.room.bytes() / 4 * 3 {
                 break;
             }
-            if let Some(cached) = self.entries.remove(&stream) {
-                self.bytes -= cached.bytes;
-            }
+            self.release(&stream);
         }
     }
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::aggregate::Definition;
+use anabranch_core::aggregate::{Catalog, Definition};
 use anabranch_core::codec::Reader;
-use anabranch_core::declared::{Declarations, Declare};
+use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::{Chain, Context, ShardId};
 use anabranch_log::derived::states::{StateError, States};
@@ -44,7 +44,7 @@ pub(super) struct Follower<V> {
     states: Arc<dyn States>,
     budget: Budget,
     board: Arc<Board<Categories>>,
-    catalog: Declarations<Definition>,
+    catalog: Catalog,
     /// Position before which every event was looked at.
     next: u64,
     /// Chain hash of the bundle before `next`, as of the last flush. After a start, it is compared with the
@@ -75,7 +75,7 @@ impl<V: View> Follower<V> {
             states,
             budget,
             board,
-            catalog: Declarations::default(),
+            catalog: Catalog::default(),
             next: 0,
             last: None,
             verified: false,
@@ -105,8 +105,8 @@ impl<V: View> Follower<V> {
         for definition in &served {
             self.put_up(definition)?;
         }
-        for declared in catalog.iter() {
-            self.put_up(&declared.declaration)?;
+        for definition in catalog.iter() {
+            self.put_up(definition)?;
         }
         self.catalog = catalog;
         Ok(())
@@ -293,7 +293,7 @@ impl<V: View> Follower<V> {
             Ok(None) => {
                 let dot = &seen.dot;
                 let stream = &*event.stream;
-                tracing::info!(%dot, stream, "ignored a definition: another one has a higher version, or is later");
+                tracing::info!(%dot, stream, "ignored a definition: another one has a higher version");
             }
             Err(reason) => {
                 let dot = &seen.dot;

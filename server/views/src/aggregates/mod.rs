@@ -17,6 +17,8 @@ mod categories;
 mod error;
 mod follow;
 mod in_order;
+mod losers;
+mod past;
 mod projection;
 mod residence;
 mod seen;
@@ -25,40 +27,35 @@ mod settled;
 mod tests;
 mod walk;
 mod without;
+mod writing;
 
 pub use error::AggregateError;
-pub use projection::{Shown, ShownOrdered, Tally};
+pub use projection::{Page, Parts, Shown, ShownOrdered, Tally};
 pub use residence::Residence;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
 use anabranch_base::env::{Awaited, blocking, blocking_while_awaited};
-use anabranch_core::aggregate::{Definition, Ordered, Origins};
+use anabranch_core::aggregate::Definition;
 use anabranch_core::event::category;
 use anabranch_core::{Context, ShardId};
 use anabranch_log::derived::states::States;
-use anabranch_log::index::Direction;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::board::Board;
 use crate::budget::Budget;
-use crate::follow::run;
+use crate::follow::{PassError, run};
 use crate::read::{NotCovered, View, await_covered, visit};
-use cache::Foldable;
 use categories::{Categories, Category};
 use follow::Follower;
-use in_order::in_order;
+use past::Past;
 use projection::Projection;
-use residence::Merged;
 use settled::NotShown;
 use without::Without;
 
-/// Largest number of events that are folded for one answer about the past.
-const FOLD_EVENTS_MAX: u64 = 1_000_000;
-/// Events and bytes in one read for such an answer.
+/// Events and bytes in one read for a fold.
 const READ_EVENTS: usize = 2048;
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
@@ -189,34 +186,62 @@ impl<V: View> Aggregates<V> {
         session: &Context,
         deadline: Instant,
     ) -> Result<Shown, AggregateError> {
+        self.get_parts(stream, Arc::default(), session, deadline).await
+    }
+
+    /// Does the same as [`get`](Self::get), for parts of the aggregate.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn get_parts(
+        &self,
+        stream: &str,
+        parts: Arc<Parts>,
+        session: &Context,
+        deadline: Instant,
+    ) -> Result<Shown, AggregateError> {
         let name = stream.to_owned();
         let show = move |served: &Projection, view: &V, awaited: &Awaited| {
-            let shown = served.show(&name).map_err(|error| of_states(served, error))?;
-            shown.map_or(Ok(None), |shown| completed(served, view, awaited, shown))
+            let shown = served.show(view, &name, &parts).map_err(|error| of_pass(served, error))?;
+            shown.map_or(Ok(None), |shown| completed(served, view, awaited, &parts, shown))
         };
         self.read(category(stream), session, deadline, show).await
     }
 
-    /// Returns up to `limit` aggregates of a category that follow the stream `after`, sorted by stream name.
+    /// Returns up to `limit` aggregates of a category that follow the stream `after`. Large ones make the page shorter.
     ///
     /// # Errors
     /// As [`get`](Self::get).
     pub async fn page(
         &self,
         category: &str,
-        after: Option<String>,
-        limit: usize,
+        (after, limit): (Option<String>, usize),
+        parts: Arc<Parts>,
         session: &Context,
         deadline: Instant,
-    ) -> Result<Vec<Shown>, AggregateError> {
+    ) -> Result<Page, AggregateError> {
         let page = move |served: &Projection, view: &V, awaited: &Awaited| {
-            let page = served.page(after.as_deref(), limit);
-            let page = page.map_err(|error| of_states(served, error))?;
-            let completed = |shown| completed(served, view, awaited, shown);
+            let page = served.page(view, after.as_deref(), limit, &parts);
+            let Some(page) = page.map_err(|error| of_pass(served, error))? else { return Ok(None) };
+            let completed = |shown| completed(served, view, awaited, &parts, shown);
             // None if the aggregates were given up in the meantime.
-            page.map_or(Ok(None), |page| page.into_iter().map(completed).collect())
+            let all: Result<Option<_>, _> = page.aggregates.into_iter().map(completed).collect();
+            Ok(all?.map(|aggregates| Page { aggregates, is_last: page.is_last }))
         };
         self.read(category, session, deadline, page).await
+    }
+
+    /// Waits until the aggregates of a category can be read.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn await_served(
+        &self,
+        category: &str,
+        session: &Context,
+        deadline: Instant,
+    ) -> Result<(), AggregateError> {
+        self.projection(category, session, deadline, |_| true).await.map(drop)
     }
 
     /// Reads from the aggregates that are served. If these are given up during the read, reads from the next
@@ -232,7 +257,7 @@ impl<V: View> Aggregates<V> {
         + 'static,
     ) -> Result<T, AggregateError> {
         loop {
-            let projection = self.projection(category, session, deadline).await?;
+            let projection = self.projection(category, session, deadline, |_| true).await?;
             let read = read.clone();
             let view = Arc::clone(&self.view);
             match blocking_while_awaited(move |awaited| read(&projection, &view, awaited)).await {
@@ -257,34 +282,31 @@ impl<V: View> Aggregates<V> {
     pub async fn get_at(
         &self,
         stream: &str,
+        parts: Arc<Parts>,
         cut: &Context,
         deadline: Instant,
         account: &Account,
     ) -> Result<Shown, AggregateError> {
-        let projection = self.projection(category(stream), cut, deadline).await?;
-        let events =
-            self.view.region(|region| region.stream(stream).map_or(0, |h| h.next_revision));
-        if events > FOLD_EVENTS_MAX {
-            let stream = stream.to_owned();
-            let limit = FOLD_EVENTS_MAX;
-            return Err(AggregateError::TooLong { stream, events, limit });
-        }
+        let projection = self.projection(category(stream), cut, deadline, |_| true).await?;
         let view = Arc::clone(&self.view);
         let stream = stream.to_owned();
         let cut = cut.clone();
         let work = move |awaited: &Awaited| {
-            let past = Past { view: &*view, stream: &stream, cut: &cut, events, awaited };
-            past.fold(&projection).map(|shown| referring(&*view, shown))
+            let past = Past::of(&*view, projection.definition(), &stream, &cut, awaited)?;
+            let shown = past.shown(&parts)?;
+            Ok(Shown { residence: referring(&*view, shown.residence), ..shown })
         };
         account.long_work(work).await
     }
 
-    /// Returns the aggregates of a category once they contain what this node and the session hold now.
+    /// Returns the aggregates of a category once they contain what this node and the session hold now, and their
+    /// definition `suits`.
     async fn projection(
         &self,
         category: &str,
         session: &Context,
         deadline: Instant,
+        suits: impl Fn(&Definition) -> bool,
     ) -> Result<Arc<Projection>, AggregateError> {
         self.await_context(session, deadline).await?;
         let wanted = self.view.region(|region| region.position());
@@ -301,7 +323,11 @@ impl<V: View> Aggregates<V> {
                     let category = category.to_owned();
                     return Err(AggregateError::NoDefinition { category });
                 }
-                Some((Some(projection), _)) if done >= Some(wanted) && is_current(projection) => {
+                Some((Some(projection), _))
+                    if done >= Some(wanted)
+                        && is_current(projection)
+                        && suits(projection.definition()) =>
+                {
                     return Ok(Arc::clone(projection));
                 }
                 _ => {}
@@ -311,11 +337,15 @@ impl<V: View> Aggregates<V> {
                 Ok(Err(_)) => return Err(AggregateError::Closed),
                 Err(_) => {
                     return Err(match serving {
-                        Some((None, Some(building))) => AggregateError::Building {
-                            category: category.to_owned(),
-                            done: blocking(move || building.next()).await,
-                            of: wanted,
-                        },
+                        Some((served, Some(building)))
+                            if served.as_ref().is_none_or(|served| !suits(served.definition())) =>
+                        {
+                            AggregateError::Building {
+                                category: category.to_owned(),
+                                done: blocking(move || building.next()).await,
+                                of: wanted,
+                            }
+                        }
                         _ => behind(done, wanted),
                     });
                 }
@@ -357,30 +387,39 @@ fn of_states(
     AggregateError::States { category, source }
 }
 
-/// Makes an aggregate that lacks a payload name the holders to ask.
-fn referring(view: &impl View, mut shown: Shown) -> Shown {
-    if let Residence::Withheld(holders) = &mut shown.residence {
-        *holders = view.region(|region| region.holders_to_ask(holders));
+fn of_pass(projection: &Projection, error: PassError) -> AggregateError {
+    match error {
+        PassError::Store(error) => error.into(),
+        PassError::States(source) => of_states(projection, source),
     }
-    shown
 }
 
-/// Leaves out deleted events, and adds the ordered fields, if there are any.
-/// Returns None if the aggregates were given up in the meantime.
+/// Makes the residence of an aggregate that lacks a payload name the holders to ask.
+fn referring(view: &impl View, residence: Residence) -> Residence {
+    match residence {
+        Residence::Withheld(holders) => {
+            Residence::Withheld(view.region(|region| region.holders_to_ask(&holders)))
+        }
+        other => other,
+    }
+}
+
+/// Adds the ordered fields, if there are any. Returns None if the aggregates were given up in the meantime.
 fn completed(
     projection: &Projection,
     view: &impl View,
     awaited: &Awaited,
-    shown: Shown,
+    parts: &Parts,
+    mut shown: Shown,
 ) -> Result<Option<Shown>, AggregateError> {
     let stream = shown.stream.clone();
     let show = || {
-        let Some(mut shown) = projection.leave_out_deleted(view, shown)? else { return Ok(None) };
         shown.events = Without::of(view, &stream).after_hole(shown.events)?;
         let Some(settled) = projection.settled() else { return Ok(Some(shown)) };
         if !settled.show(view, awaited, &mut shown)? {
             return Ok(None);
         }
+        shown.select_ordered(projection.definition(), parts);
         if view.region(|region| !region.residency().is_empty()) {
             // The ordered fields may have newer events than the merged ones.
             let newer = shown.events..shown.ordered.map_or(0, |counts| counts.tentative_events);
@@ -389,74 +428,14 @@ fn completed(
         Ok(Some(shown))
     };
     match show() {
-        Ok(shown) => Ok(shown.map(|shown| referring(view, shown))),
+        Ok(shown) => {
+            Ok(shown.map(|shown| Shown { residence: referring(view, shown.residence), ..shown }))
+        }
         Err(NotShown::States(source)) => Err(of_states(projection, source)),
         Err(NotShown::Store(error)) => Err(error.into()),
         Err(NotShown::Abandoned) => Err(AggregateError::Abandoned),
         Err(NotShown::Unsettled { events, limit }) => {
             Err(AggregateError::Unsettled { stream, events, limit })
         }
-    }
-}
-
-/// The first `events` events of a stream, as far as they are in a cut.
-struct Past<'a, V> {
-    view: &'a V,
-    stream: &'a str,
-    cut: &'a Context,
-    events: u64,
-    awaited: &'a Awaited,
-}
-
-impl<V: View> Past<'_, V> {
-    /// Folds the events: merged fields in this region's order, ordered fields in the global order.
-    fn fold(&self, projection: &Projection) -> Result<Shown, AggregateError> {
-        let definition = projection.definition();
-        let mut merged = Merged::blank(definition);
-        let mut origins = Origins::default();
-        let none = Context::new();
-        let deleted = Without::of(self.view, self.stream);
-        let mut next = 0;
-        // Purged events have no identity left, so they count in every cut.
-        let mut purged = 0;
-        let mut of = BTreeSet::new();
-        while next < self.events {
-            if !self.awaited.still() {
-                return Err(AggregateError::Abandoned);
-            }
-            let store = self.view.store();
-            let forward = Direction::Forward;
-            let page = store.read_applied(self.stream, next, forward, READ_EVENTS, READ_BYTES)?;
-            let end = page.last().map_or(self.events, |last| last.revision + 1);
-            purged += end - next - page.len() as u64;
-            next = end;
-            let wanted = page.into_iter().filter(|event| self.cut.covers_dot(&event.dot()));
-            for seen in seen::placed(&wanted.collect::<Vec<_>>()) {
-                // The state counts bad events itself.
-                deleted.merge(&mut merged, definition, &seen, &none, &mut origins);
-                of.insert(seen.dot.origin);
-            }
-        }
-        merged.state.skip(purged);
-        let mut shown = projection.shown(self.stream, &merged);
-        if definition.has_ordered() {
-            let mut ordered = Ordered::new(definition);
-            ordered.skip(purged);
-            let wanted = |dot: &anabranch_core::Dot| self.cut.covers_dot(dot);
-            let take = |seen: &seen::Seen| {
-                deleted.order(&mut ordered, definition, seen, &none, &mut origins);
-                self.awaited.still()
-            };
-            let places = self.view.region(|region| region.membership().places().clone());
-            in_order(self.view.store(), self.stream, 0..next, &of, &places, wanted, take)?;
-            if !self.awaited.still() {
-                return Err(AggregateError::Abandoned);
-            }
-            let (fields, counts) = settled::as_of(definition, &ordered);
-            shown.value.extend(fields);
-            shown.ordered = Some(counts);
-        }
-        deleted.check_folded()?;
-        Ok(shown)
     }
 }

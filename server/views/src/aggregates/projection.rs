@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use anabranch_core::aggregate::Definition;
+use anabranch_core::aggregate::{Definition, Kind, Selection};
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::json::Map;
 use anabranch_core::subject::ENCRYPTED;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::cache::{Cache, Foldable};
+use super::losers::{losers, policy};
 use super::residence::{Merged, Residence};
 use super::seen::Seen;
 use super::settled::Settled;
@@ -30,6 +31,8 @@ pub struct Tally {
     pub bad: u64,
     /// The last event that was left out, and the reason.
     pub last_bad: String,
+    /// Number of operations on fields that the definition lacks.
+    pub skipped: u64,
 }
 
 impl Tally {
@@ -57,7 +60,7 @@ impl Tally {
         let events = reader.varint("events")?;
         let bad = reader.varint("bad events")?;
         let last_bad = reader.text("last bad event")?.to_string();
-        Ok(Self { events, bad, last_bad })
+        Ok(Self { events, bad, last_bad, skipped: 0 })
     }
 }
 
@@ -74,10 +77,69 @@ pub struct Shown {
     pub bad: u64,
     /// The fields.
     pub value: Map,
+    /// The parts that the reader only tests.
+    pub tested: Map,
     /// Counts of the events in the ordered fields, if there are any.
     pub ordered: Option<ShownOrdered>,
     /// Regions that may see it. [Check](Residence::check) it before a caller gets any field.
     pub residence: Residence,
+}
+
+/// Parts of an aggregate that a reader wants.
+#[derive(Debug, Clone)]
+pub struct Parts {
+    /// Parts for [`Shown::value`].
+    pub shown: Selection,
+    /// Parts for [`Shown::tested`].
+    pub tested: Selection,
+}
+
+impl Default for Parts {
+    /// Returns the whole value.
+    fn default() -> Self {
+        Self { shown: Selection::default(), tested: Selection::nothing() }
+    }
+}
+
+impl Shown {
+    pub(super) fn of(
+        definition: &Definition,
+        stream: &str,
+        merged: &mut Merged,
+        parts: &Parts,
+    ) -> Self {
+        Self {
+            stream: stream.to_owned(),
+            version: definition.version,
+            events: merged.state.events(),
+            bad: merged.state.bad(),
+            value: merged.state.select(definition, &parts.shown),
+            tested: merged.state.select(definition, &parts.tested),
+            ordered: None,
+            residence: merged.residence.clone(),
+        }
+    }
+
+    /// Keeps the wanted ones of the ordered fields, which were all added to the value.
+    pub(super) fn select_ordered(&mut self, definition: &Definition, parts: &Parts) {
+        let ordered = definition.fields.iter().filter(|(_, kind)| matches!(kind, Kind::Ordered(_)));
+        for (name, _) in ordered {
+            let tested = self.value.get(name).filter(|_| parts.tested.has(name));
+            self.tested.extend(tested.map(|value| (name.clone(), value.clone())));
+            if !parts.shown.has(name) {
+                self.value.remove(name);
+            }
+        }
+    }
+}
+
+/// Aggregates of a category, sorted by stream name.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// The aggregates.
+    pub aggregates: Vec<Shown>,
+    /// True if no other follows.
+    pub is_last: bool,
 }
 
 /// Counts of the events in ordered fields.
@@ -113,8 +175,10 @@ struct Folding {
 /// First byte of the keys for settled states. They lie under the definition's prefix, where the cache uses
 /// the smaller bytes.
 const SETTLED: u8 = 2;
-/// Last byte of the progress. It rises when the same events give other states, so that these are folded again.
-const RULES_VERSION: u8 = 2;
+/// Byte after the counts in the progress. It rises when the same events give other states, so that these are folded again.
+const RULES_VERSION: u8 = 3;
+/// Bytes of states after which a page ends.
+const PAGE_BYTES: usize = 1024 * 1024;
 
 impl Projection {
     /// Continues from the states on disk, or begins with the first event.
@@ -218,8 +282,9 @@ impl Projection {
                 in_step.then(|| deleted.merge(merged, definition, seen, stable, origins)),
             )
         })??;
-        let bad = applied.ok_or_else(|| cache.damaged(stream))?;
-        tally.count(seen, bad);
+        let applied = applied.ok_or_else(|| cache.damaged(stream))?;
+        tally.skipped += applied.as_ref().map_or(0, |applied| applied.skipped as u64);
+        tally.count(seen, applied.err());
         folding.next = position + 1;
         if folding.cache.is_full() {
             folding.write(stable)?;
@@ -233,54 +298,31 @@ impl Projection {
         self.settled.iter().try_for_each(Settled::flush)
     }
 
-    /// Returns the merged fields of a stream, also if it has no events. Returns None once the aggregates are
-    /// given up.
-    pub(super) fn show(&self, stream: &str) -> Result<Option<Shown>, StateError> {
-        let mut folding = self.folding.lock();
-        if folding.given_up {
-            return Ok(None);
-        }
-        let shown = match folding.cache.get(stream)? {
-            Some(state) => self.shown(stream, state),
-            None => self.shown(stream, &Merged::blank(&self.definition)),
-        };
-        folding.cache.make_room();
-        Ok(Some(shown))
-    }
-
-    /// Shows the merged fields again if the stream has deleted events, so that they are left out.
-    pub(super) fn leave_out_deleted(
+    /// Calls `look` with the merged fields of a stream, also if it has no events. Returns None once the aggregates
+    /// are given up.
+    pub(super) fn look<T>(
         &self,
         view: &impl View,
-        shown: Shown,
-    ) -> Result<Option<Shown>, PassError> {
+        stream: &str,
+        look: impl FnOnce(&mut Merged) -> T,
+    ) -> Result<Option<T>, PassError> {
         let mut folding = self.folding.lock();
-        let deleted = Without::of(view, &shown.stream);
-        if (deleted.size() == 0 && view.keys().is_none()) || shown.events == 0 {
-            return Ok(Some(shown));
-        }
         if folding.given_up {
             return Ok(None);
         }
-        folding.leave_out(&deleted)?;
-        // Before the write, which may leave only a hollow state.
-        let again = folding.cache.get(&shown.stream)?.map(|state| self.shown(&shown.stream, state));
-        if folding.cache.is_full() {
-            folding.write(&Context::new())?;
-        }
-        Ok(again)
+        let found = folding.look(view, stream, look)?;
+        folding.tidy_up()?;
+        Ok(Some(found))
     }
 
-    pub(super) fn shown(&self, stream: &str, Merged { state, residence }: &Merged) -> Shown {
-        Shown {
-            stream: stream.to_owned(),
-            version: self.definition.version,
-            events: state.events(),
-            bad: state.bad(),
-            value: state.value(&self.definition),
-            ordered: None,
-            residence: residence.clone(),
-        }
+    /// Returns the merged fields of a stream. Returns None once the aggregates are given up.
+    pub(super) fn show(
+        &self,
+        view: &impl View,
+        stream: &str,
+        parts: &Parts,
+    ) -> Result<Option<Shown>, PassError> {
+        self.look(view, stream, |merged| Shown::of(&self.definition, stream, merged, parts))
     }
 
     /// Returns bytes that are equal in all regions that hold the same events of the stream.
@@ -291,24 +333,88 @@ impl Projection {
         state.map(|merged| merged.state.canonical(&self.definition)).unwrap_or_default()
     }
 
-    /// Returns the merged fields of up to `limit` aggregates after the stream `after`, sorted by stream name.
+    /// Returns the merged fields of the aggregates after the stream `after`: up to `limit`, and about [`PAGE_BYTES`].
     /// Returns None once the aggregates are given up.
     pub(super) fn page(
         &self,
+        view: &impl View,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Option<Vec<Shown>>, StateError> {
+        parts: &Parts,
+    ) -> Result<Option<Page>, PassError> {
         let mut folding = self.folding.lock();
         if folding.given_up {
             return Ok(None);
         }
-        let mut page = Vec::with_capacity(limit);
-        folding.cache.page(after, limit, |stream, state| page.push(self.shown(stream, state)))?;
+        let mut page = Page::default();
+        let mut bytes = 0;
+        while page.aggregates.len() < limit && bytes < PAGE_BYTES && !page.is_last {
+            let after = page.aggregates.last().map(|last| &*last.stream).or(after);
+            let Some(stream) = folding.cache.next_stream(after)? else {
+                page.is_last = true;
+                continue;
+            };
+            let was_in_memory = folding.cache.bytes_of(&stream).is_some();
+            let show = |merged: &mut Merged| Shown::of(&self.definition, &stream, merged, parts);
+            page.aggregates.push(folding.look(view, &stream, show)?);
+            bytes += folding.cache.bytes_of(&stream).unwrap_or_default();
+            if !was_in_memory {
+                // A query must not push out the states that are in use.
+                folding.cache.release(&stream);
+            }
+        }
+        folding.tidy_up()?;
         Ok(Some(page))
     }
 }
 
 impl Folding {
+    fn look<T>(
+        &mut self,
+        view: &impl View,
+        stream: &str,
+        look: impl FnOnce(&mut Merged) -> T,
+    ) -> Result<T, PassError> {
+        if self.cache.get(stream)?.is_some() {
+            let deleted = Without::of(view, stream);
+            self.leave_out(&deleted)?;
+            self.leave_out_losers(view, deleted)?;
+        }
+        Ok(match self.cache.in_use(stream) {
+            Some(merged) => look(merged),
+            None => look(&mut Merged::blank(self.cache.definition())),
+        })
+    }
+
+    /// Makes room after a read. That comes last, because a write may leave only a hollow state.
+    fn tidy_up(&mut self) -> Result<(), StateError> {
+        self.cache.make_room();
+        if self.cache.is_full() { self.write(&Context::new()) } else { Ok(()) }
+    }
+
+    /// Folds a stream with conflicts again, unless its state leaves out exactly the losers.
+    fn leave_out_losers<V: View>(
+        &mut self,
+        view: &V,
+        mut deleted: Without<'_, V>,
+    ) -> Result<(), PassError> {
+        let stream = deleted.stream;
+        let ignores_losers = self.cache.definition().ignores_losers();
+        let old = self.cache.get(stream)?.filter(|old| ignores_losers && old.history.has_conflict);
+        let Some(old) = old else { return Ok(()) };
+        let policy = policy(view, stream, |_| true)?;
+        if old.history.judged_by.as_ref() == Some(&policy) {
+            return Ok(());
+        }
+        let events = old.state.events();
+        deleted.losers = losers(view, stream, events, &policy, |_| true)?;
+        self.cache.fold_again(&deleted, |_, definition, origins| {
+            let mut merged = deleted.merged(definition, events, origins)?;
+            merged.history.judged_by = Some(policy);
+            Ok(merged)
+        })
+    }
+
     fn leave_out(&mut self, deleted: &Without<'_, impl View>) -> Result<(), PassError> {
         self.cache.leave_out(deleted, |old, definition, origins| {
             deleted.merged(definition, old.map_or(0, |old| old.state.events()), origins)
@@ -320,6 +426,7 @@ impl Folding {
         bytes.put_varint(self.next);
         self.tally.encode(&mut bytes);
         bytes.put_byte(RULES_VERSION);
+        bytes.put_varint(self.tally.skipped);
         self.cache.write(stable, bytes.into())
     }
 }
@@ -327,12 +434,13 @@ impl Folding {
 fn progress(bytes: Bytes) -> Result<(u64, Tally), DecodeError> {
     let mut reader = Reader::new(bytes);
     let next = reader.varint("progress")?;
-    let tally = Tally::decode(&mut reader)?;
+    let mut tally = Tally::decode(&mut reader)?;
     let what = "version of the rules of aggregates";
     let version = reader.byte(what)?;
     if version != RULES_VERSION {
         return Err(DecodeError::Invalid { what, value: version.into() });
     }
+    tally.skipped = reader.varint("skipped operations")?;
     reader.finish("progress")?;
     Ok((next, tally))
 }

@@ -10,10 +10,13 @@ use anabranch_core::residency::Holders;
 use anabranch_core::{Context, EventView, RegionName};
 
 use super::cache::Foldable;
+use super::losers::History;
 
 /// First byte of a stored state with resident events. Their holders follow. No state has these versions.
 const HELD: u8 = 0xfe;
 const WITHHELD: u8 = 0xff;
+/// First byte of a stored state with a [`History`], which follows. It comes before the holders.
+const HISTORY: u8 = 0xfd;
 
 /// Regions that may see an aggregate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -60,11 +63,17 @@ impl Residence {
 pub(super) struct Merged {
     pub(super) state: State,
     pub(super) residence: Residence,
+    /// Kept only if the definition has a list, or ignores losers.
+    pub(super) history: History,
 }
 
 impl Foldable for Merged {
     fn blank(definition: &Definition) -> Self {
-        Self { state: State::new(definition), residence: Residence::Anywhere }
+        Self {
+            state: State::new(definition),
+            residence: Residence::Anywhere,
+            history: History::default(),
+        }
     }
     fn hollow(&self, definition: &Definition) -> Self {
         let mut hollow = Self { residence: self.residence.clone(), ..Self::blank(definition) };
@@ -78,6 +87,10 @@ impl Foldable for Merged {
         self.state.settle(definition, stable);
     }
     fn encode(&self, out: &mut Vec<u8>) {
+        if !self.history.latest.is_empty() {
+            out.put(&[HISTORY, self.history.has_conflict.into()]);
+            self.history.latest.encode(out);
+        }
         if let Residence::Held(holders) | Residence::Withheld(holders) = &self.residence {
             out.put_byte(if matches!(self.residence, Residence::Held(_)) {
                 HELD
@@ -90,15 +103,21 @@ impl Foldable for Merged {
     }
     fn decode(
         definition: &Definition,
-        reader: Reader,
+        mut reader: Reader,
         origins: &mut Origins,
     ) -> Result<Self, DecodeError> {
+        let mut history = History::default();
+        if reader.clone().byte("version of a state")? == HISTORY {
+            let [_, has_conflict] = reader.array("history of a state")?;
+            history.has_conflict = has_conflict != 0;
+            history.latest = Context::decode(&mut reader)?;
+        }
         let mut rest = reader.clone();
         let (residence, rest) = match rest.byte("version of a state")? {
             HELD => (Residence::Held(Holders::decode(&mut rest)?), rest),
             WITHHELD => (Residence::Withheld(Holders::decode(&mut rest)?), rest),
             _ => (Residence::Anywhere, reader),
         };
-        Ok(Self { state: State::decode(definition, rest, origins)?, residence })
+        Ok(Self { state: State::decode(definition, rest, origins)?, residence, history })
     }
 }

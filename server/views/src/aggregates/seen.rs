@@ -1,10 +1,15 @@
 //! Events as they are read from the log for a fold.
 
+use std::ops::Range;
+
 use anabranch_core::aggregate::{Input, identity};
 use anabranch_core::atlas::members::Places;
 use anabranch_core::event::category;
-use anabranch_core::{Context, Dot, EventRef, EventView, Seq, Stamp};
-use anabranch_log::store::{BundleSlice, PlacedEvent};
+use anabranch_core::{Context, Dot, EventRef, EventView, Seq, Stamp, rights};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{BundleSlice, PlacedEvent, Store, StoreError};
+
+use super::{READ_BYTES, READ_EVENTS};
 
 /// An event with everything that a fold needs to know about its origin.
 pub(super) struct Seen {
@@ -15,6 +20,7 @@ pub(super) struct Seen {
     stamp: Stamp,
     held: Context,
     identity: u128,
+    is_marked: bool,
 }
 
 impl Seen {
@@ -33,8 +39,28 @@ impl Seen {
             kind: &self.event.kind,
             payload: &self.event.payload,
             happened: self.event.happened(),
+            is_marked: self.is_marked,
         }
     }
+}
+
+/// Calls `take` with the events among `revisions` of a stream, until it returns false. Purged events are missing.
+pub(super) fn each(
+    store: &Store,
+    stream: &str,
+    mut revisions: Range<u64>,
+    mut take: impl FnMut(&Seen) -> bool,
+) -> Result<(), StoreError> {
+    while !revisions.is_empty() {
+        let events = (revisions.end - revisions.start).min(READ_EVENTS as u64) as usize;
+        let page =
+            store.read_applied(stream, revisions.start, Direction::Forward, events, READ_BYTES)?;
+        revisions.start = page.last().map_or(revisions.end, |last| last.revision + 1);
+        if !placed(&page).iter().take_while(|seen| seen.revision < revisions.end).all(&mut take) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Decodes events that were read from one stream, given from older to newer. Decodes each bundle only once.
@@ -85,8 +111,10 @@ fn seen_at<'a>(
         let identity = identity(event.id, producer.as_ref(), nth_of_request, &dot);
         let position = start + nth as u64;
         let revision = revisions[nth];
+        let is_marked =
+            event.is_of_the_store() && event.metadata().any(|(key, _)| key == rights::MARK);
         let event = bundle.view(&event);
-        Seen { position, revision, dot, stamp: bundle.stamp(), held, identity, event }
+        Seen { position, revision, dot, stamp: bundle.stamp(), held, identity, is_marked, event }
     })
 }
 

@@ -1,6 +1,7 @@
 //! Aggregates over real logs and stores, in several regions.
 
 mod ordered;
+mod reading;
 mod resident;
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 use super::categories::Categories;
 use super::follow::Follower;
 use super::seen::DECODED;
-use super::{AggregateError, Aggregates};
+use super::{AggregateError, Aggregates, Parts, Projection};
 use crate::board::Board;
 use crate::budget::Budget;
 use crate::follow::{Handler, Pass, PassError};
@@ -102,7 +103,10 @@ impl Kept {
         Aggregates { view: Arc::clone(&self.site), board: Arc::clone(&self.board) }
     }
     fn value(&self, stream: &str) -> Json {
-        let shown = self.board.serving()["file"].show(stream).unwrap().unwrap();
+        let shown = self.board.serving()["file"]
+            .show(&*self.site, stream, &Parts::default())
+            .unwrap()
+            .unwrap();
         anabranch_core::json::Json::Object(shown.value).rounded()
     }
     fn canonical(&self, stream: &str) -> Vec<u8> {
@@ -387,14 +391,15 @@ fn aggregates_that_were_given_up_return_nothing_to_late_readers() {
     let newer = definition(2, json!({ "changes": "g-counter" }), json!({}));
     sites[0].append(5_000, vec![vec![newer]]);
     kept.follow();
-    assert_eq!(held.show("file-a"), Ok(None), "another definition took its place");
-    assert_eq!(held.page(None, 9), Ok(None));
+    let show = |of: &Projection| of.show(&*sites[0], "file-a", &Parts::default()).unwrap();
+    assert_eq!(show(&held), None, "another definition took its place");
+    assert!(held.page(&*sites[0], None, 9, &Parts::default()).unwrap().is_none());
 
     let held = Arc::clone(&kept.board.serving()["file"]);
     kept.follower.give_up(&StateError::OutOfUse);
     kept.follow();
-    assert_eq!(held.show("file-a"), Ok(None), "it was folded again");
-    assert!(kept.board.serving()["file"].show("file-a").unwrap().is_some());
+    assert_eq!(show(&held), None, "it was folded again");
+    assert!(show(&kept.board.serving()["file"]).is_some());
 }
 
 #[tokio::test]
@@ -533,11 +538,20 @@ async fn readers_get_everything_that_was_held_when_they_asked_or_an_error() {
 
     // The aggregate at a cut stays the same, whatever came in since.
     let cut = sites[2].frontier();
-    let then = aggregates.get_at("file-a", &cut, soon(), &account()).await.unwrap();
+    let then =
+        aggregates.get_at("file-a", Default::default(), &cut, soon(), &account()).await.unwrap();
     assert_eq!(then, shown, "before the far one");
 
-    let page = aggregates.page("file", None, 2, &session, soon()).await.unwrap();
-    let next = aggregates.page("file", Some("file-b".into()), 2, &session, soon()).await.unwrap();
+    let page = aggregates
+        .page("file", (None, 2), Default::default(), &session, soon())
+        .await
+        .unwrap()
+        .aggregates;
+    let next = aggregates
+        .page("file", (Some("file-b".into()), 2), Default::default(), &session, soon())
+        .await
+        .unwrap()
+        .aggregates;
     let names = |page: &[super::Shown]| page.iter().map(|s| s.stream.clone()).collect::<Vec<_>>();
     assert_eq!(
         (names(&page), names(&next)),
@@ -561,7 +575,8 @@ async fn a_large_append_is_decoded_a_few_times_per_answer_and_not_once_per_event
     let aggregates = kept.aggregates();
     let cut = sites[0].frontier();
     DECODED.set(0);
-    let past = aggregates.get_at("file-a", &cut, soon(), &account()).await.unwrap();
+    let past =
+        aggregates.get_at("file-a", Default::default(), &cut, soon(), &account()).await.unwrap();
     let now = aggregates.get("file-a", &Context::new(), soon()).await.unwrap();
     assert_eq!((past.events, now.ordered.unwrap().tentative_events), (300, 300));
     assert!(DECODED.get() < 10, "{} times", DECODED.get());

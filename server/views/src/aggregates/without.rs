@@ -12,17 +12,17 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use anabranch_base::keys::{Plain, plain};
-use anabranch_core::aggregate::{BadEvent, Definition, Input, Ordered, Origins};
-use anabranch_core::subject::ENCRYPTED;
-use anabranch_core::{Context, Dot, retention, rights};
+use anabranch_core::aggregate::{Applied, BadEvent, Definition, Input, Ordered, Origins};
+use anabranch_core::codec::Text;
+use anabranch_core::subject::{ENCRYPTED, FORGOTTEN};
+use anabranch_core::{Context, Dot, retention};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 
 use super::cache::Foldable;
 use super::in_order::in_order;
 use super::residence::Merged;
-use super::seen::{Seen, placed};
-use super::{READ_BYTES, READ_EVENTS};
+use super::seen::{Seen, each};
 use crate::read::{View, revisions, revisions_in, visit};
 
 /// Bit of a size that marks a stream with encrypted payloads. Its state must not reach the disk.
@@ -33,6 +33,8 @@ pub(super) struct Without<'a, V> {
     view: &'a V,
     pub(super) stream: &'a str,
     cut: Context,
+    /// Events that have lost a conflict, if they are to be left out too.
+    pub(super) losers: BTreeSet<Dot>,
     /// Number of its keys that were destroyed, if it ever had any.
     graves: Option<u64>,
     /// Error of an event that was left out because its key is missing.
@@ -45,6 +47,7 @@ impl<'a, V: View> Without<'a, V> {
             view,
             stream,
             cut: view.region(|region| region.retention().deleted().of_stream(stream)),
+            losers: BTreeSet::new(),
             graves: view.keys().and_then(|keys| keys.graves_of(stream)),
             failure: Cell::new(None),
         }
@@ -79,15 +82,23 @@ impl<'a, V: View> Without<'a, V> {
         Ok(self.cut.covers_dot(&seen.dot) && self.after_hole(seen.revision)? > seen.revision)
     }
 
-    /// Returns false for an event that is deleted, or deletes.
+    /// Returns false for an event that is deleted, deletes, or has lost.
     fn counts(&self, seen: &Seen) -> bool {
+        // An import keeps a forgotten event without its payload.
+        let is_forgotten = |(key, _): &(Text, Text)| **key == *FORGOTTEN;
         !(seen.event.is_stub()
+            || (seen.event.payload.is_empty() && seen.event.metadata().iter().any(is_forgotten))
             || retention::is_marker(&seen.event.kind)
-            || self.cut.covers_dot(&seen.dot))
+            || self.cut.covers_dot(&seen.dot)
+            || self.losers.contains(&seen.dot))
     }
 
     /// Calls `apply` with the event in plain text, unless the event is left out.
-    fn with_input<T>(&self, seen: &Seen, apply: impl FnOnce(&Input<'_>) -> T) -> Option<T> {
+    pub(super) fn with_input<T>(
+        &self,
+        seen: &Seen,
+        apply: impl FnOnce(&Input<'_>) -> T,
+    ) -> Option<T> {
         if !self.counts(seen) {
             return None;
         }
@@ -120,24 +131,24 @@ impl<'a, V: View> Without<'a, V> {
     /// Does as [`State::apply`](anabranch_core::aggregate::State::apply), and notes the holders of the event.
     pub(super) fn merge(
         &self,
-        Merged { state, residence }: &mut Merged,
+        Merged { state, residence, history }: &mut Merged,
         definition: &Definition,
         seen: &Seen,
         stable: &Context,
         origins: &mut Origins,
-    ) -> Option<BadEvent> {
+    ) -> Result<Applied, BadEvent> {
         if seen.event.is_resident() && self.counts(seen) {
             residence.take(&seen.event);
         }
-        let mut apply = |input: &Input<'_>| state.apply(definition, input, stable, origins).err();
-        if *seen.event.kind == *rights::EVENT_TYPE && definition.has_bounded_counter() {
-            return apply(&seen.input());
+        if definition.has_list() || definition.ignores_losers() {
+            history.take(&seen.input());
         }
-        if let Some(bad) = self.with_input(seen, apply) {
-            return bad;
-        }
-        state.skip(1);
-        None
+        let applied =
+            self.with_input(seen, |input| state.apply(definition, input, stable, origins));
+        applied.unwrap_or_else(|| {
+            state.apply_deleted(definition, &seen.input(), stable);
+            Ok(Applied::default())
+        })
     }
 
     /// Does as [`Ordered::apply`].
@@ -166,26 +177,16 @@ impl<'a, V: View> Without<'a, V> {
         origins: &mut Origins,
     ) -> Result<Merged, StoreError> {
         let mut merged = Merged::blank(definition);
-        if !definition.has_bounded_counter() {
+        if !definition.has_bounded_counter() && !definition.ignores_losers() {
             merged.state.skip(revisions_in(self.view, self.stream, &self.cut, events));
         }
-        while merged.state.events() < events {
-            let left = READ_EVENTS.min((events - merged.state.events()) as usize);
-            let page = self.view.store().read_applied(
-                self.stream,
-                merged.state.events(),
-                Direction::Forward,
-                left,
-                READ_BYTES,
-            )?;
-            for seen in placed(&page).iter().take_while(|seen| seen.revision < events) {
-                merged.state.skip(seen.revision - merged.state.events());
-                self.merge(&mut merged, definition, seen, &Context::new(), origins);
-            }
-            if page.last().is_none_or(|last| last.revision >= events) {
-                merged.state.skip(events - merged.state.events());
-            }
-        }
+        each(self.view.store(), self.stream, merged.state.events()..events, |seen| {
+            merged.state.skip(seen.revision - merged.state.events());
+            // The state counts bad events itself.
+            let _ = self.merge(&mut merged, definition, seen, &Context::new(), origins);
+            true
+        })?;
+        merged.state.skip(events.saturating_sub(merged.state.events()));
         Ok(merged)
     }
 

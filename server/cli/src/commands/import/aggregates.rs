@@ -181,6 +181,7 @@ impl<'a> Fold<'a> {
         };
         self.has_subjects |= entry.metadata.contains_key(subject::SUBJECT);
         let input = Input {
+            is_marked: false,
             dot: &source.dot,
             stamp: source.stamp,
             held: &source.held(),

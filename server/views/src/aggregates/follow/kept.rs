@@ -2,18 +2,21 @@
 
 use std::sync::Arc;
 
-use anabranch_core::aggregate::Definition;
+use anabranch_core::aggregate::{Catalog, Definition};
 use anabranch_core::codec::{DecodeError, Put, Reader};
-use anabranch_core::declared::{self, Declarations};
+use anabranch_core::declared;
 use anabranch_core::{Chain, ShardId};
 use bytes::Bytes;
+
+/// Last byte of the progress. Without it, the catalog lacks concurrent declarations.
+const VERSION: u8 = 1;
 
 /// Progress of a follower as it was last written.
 #[derive(Default)]
 pub(super) struct Kept {
     pub(super) next: u64,
     pub(super) last: Option<Chain>,
-    pub(super) catalog: Declarations<Definition>,
+    pub(super) catalog: Catalog,
     /// Definitions that were served while newer ones were being built.
     pub(super) served: Vec<Arc<Definition>>,
 }
@@ -28,7 +31,7 @@ pub(super) fn key(shard: ShardId) -> Vec<u8> {
 pub(super) fn encode(
     next: u64,
     last: Option<&Chain>,
-    catalog: &Declarations<Definition>,
+    catalog: &Catalog,
     served: &[&Arc<Definition>],
 ) -> Bytes {
     let mut bytes = Vec::new();
@@ -40,6 +43,7 @@ pub(super) fn encode(
     catalog.encode(&mut bytes);
     bytes.put_varint(served.len() as u64);
     served.iter().for_each(|definition| declared::write(definition.as_ref(), &mut bytes));
+    bytes.put_byte(VERSION);
     bytes.into()
 }
 
@@ -50,10 +54,14 @@ pub(super) fn decode(mut reader: Reader) -> Result<Kept, DecodeError> {
         0 => None,
         _ => Some(Chain(reader.array("chain of the last bundle")?)),
     };
-    let catalog = Declarations::decode(&mut reader)?;
+    let catalog = Catalog::decode(&mut reader)?;
     let count = reader.count("definitions served", 1)?;
     let served = (0..count).map(|_| declared::read(&mut reader));
     let served = served.collect::<Result<_, _>>()?;
+    let (what, version) = ("version of the progress", reader.byte("version of the progress")?);
+    if version != VERSION {
+        return Err(DecodeError::Invalid { what, value: version.into() });
+    }
     reader.finish("progress")?;
     Ok(Kept { next, last, catalog, served })
 }

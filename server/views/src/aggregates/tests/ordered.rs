@@ -187,7 +187,11 @@ async fn as_of_a_cut_ordered_fields_are_the_same_in_every_region() {
     kept.iter_mut().for_each(Kept::follow);
     let mut all = Vec::new();
     for region in &kept {
-        let then = region.aggregates().get_at("file-a", &cut, soon(), &account()).await.unwrap();
+        let then = region
+            .aggregates()
+            .get_at("file-a", Default::default(), &cut, soon(), &account())
+            .await
+            .unwrap();
         let events = in_order(&region.site, "file-a");
         let covered = events.iter().filter(|(dot, _)| cut.covers_dot(dot));
         assert_eq!(part(&then, "settled"), plain(covered.map(|(_, payload)| payload)));
@@ -414,7 +418,10 @@ async fn a_definition_after_a_purge_gives_what_a_region_without_purges_has() {
         let cut = sites[1].frontier();
         for stream in &STREAMS[..3] {
             let past = async |kept: &Kept| {
-                kept.aggregates().get_at(stream, &cut, soon(), &account()).await.unwrap()
+                kept.aggregates()
+                    .get_at(stream, Default::default(), &cut, soon(), &account())
+                    .await
+                    .unwrap()
             };
             assert_eq!(shown(&kept[0], stream).await, shown(&kept[1], stream).await);
             assert_eq!(past(&kept[0]).await, past(&kept[1]).await);

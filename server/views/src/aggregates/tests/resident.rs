@@ -11,9 +11,17 @@ async fn residence(kept: &Kept, stream: &str) -> Residence {
     let aggregates = kept.aggregates();
     let all = kept.site.frontier();
     let now = aggregates.get(stream, &all, soon()).await.unwrap();
-    let past = aggregates.get_at(stream, &all, soon(), &account()).await.unwrap();
+    let past =
+        aggregates.get_at(stream, Default::default(), &all, soon(), &account()).await.unwrap();
     assert_eq!(past.residence, now.residence);
-    assert!(aggregates.page("file", None, 9, &all, soon()).await.unwrap().contains(&now));
+    assert!(
+        aggregates
+            .page("file", (None, 9), Default::default(), &all, soon())
+            .await
+            .unwrap()
+            .aggregates
+            .contains(&now)
+    );
     now.residence
 }
 

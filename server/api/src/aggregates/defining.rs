@@ -1,0 +1,178 @@
+//! Declares a definition in all shards, after a check of what it changes.
+
+use std::sync::Arc;
+
+use anabranch_core::Context;
+use anabranch_core::aggregate::{Definition, Dropped};
+use anabranch_core::declared::Declare;
+use anabranch_engine::shard::Shard;
+use anabranch_proto::{convert, v1};
+use anabranch_views::read::Target;
+use tonic::{Code, Request, Status};
+
+use super::{refused, soon};
+use crate::Api;
+use crate::declare::declaring;
+use crate::read::token_of;
+
+impl Api {
+    /// Refuses the next version of a definition if stored operations or events would stop counting.
+    pub(super) async fn check_nothing_dropped(
+        &self,
+        request: &Request<v1::DefineRequest>,
+        next: &Definition,
+    ) -> Result<(), Status> {
+        let shards = self.gateway.shards();
+        let (known, _) =
+            self.known_definition(shards.first(), request.get_ref(), &next.category).await?;
+        let Some(known) = known.filter(|known| known.version == next.version - 1) else {
+            return Ok(());
+        };
+        let pass = self.pass(request.extensions());
+        let mut dropped = Dropped::default();
+        for shard in shards.iter() {
+            let trial = shard.aggregates().dropped(Arc::clone(&known), next.clone(), &pass.account);
+            dropped.add(trial.await.map_err(refused)?);
+        }
+        if dropped.count() == 0 {
+            return Ok(());
+        }
+        let problem = format!(
+            "version {} of {} would drop {dropped}. Keep the field and its type, guard the statement with \
+             `when exists`, or force the change",
+            next.version, next.category
+        );
+        Err(convert::invalid_as(
+            Code::FailedPrecondition,
+            "definition",
+            &problem,
+            0,
+            dropped.count(),
+        ))
+    }
+
+    /// Gives the first shard's definition to the shards that an earlier change did not reach. No shard may skip a version.
+    pub(super) async fn finish_defining(
+        &self,
+        request: &Request<v1::DefineRequest>,
+        next: &Definition,
+    ) -> Result<(), Status> {
+        let mut first = None;
+        for shard in self.shards_of_rules() {
+            let (known, _) =
+                self.known_definition(shard, request.get_ref(), &next.category).await?;
+            if let Some(first) = first.get_or_insert_with(|| known.clone())
+                && first.version < next.version
+                && known.is_none_or(|known| known.version < first.version)
+            {
+                self.define_in(shard, request, first).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the definition in a shard, once it holds what the caller has seen, and also what that is.
+    async fn known_definition(
+        &self,
+        shard: &Shard,
+        asked: &v1::DefineRequest,
+        category: &str,
+    ) -> Result<(Option<Arc<Definition>>, Context), Status> {
+        let seen =
+            self.await_session(shard, asked.session_token.clone(), asked.deadline_ms).await?;
+        Ok((shard.aggregates().newest(category, soon()).await.map_err(refused)?, seen))
+    }
+
+    pub(super) async fn define_in(
+        &self,
+        shard: &Shard,
+        request: &Request<v1::DefineRequest>,
+        definition: &Definition,
+    ) -> Result<v1::DefineResponse, Status> {
+        let mut response = v1::DefineResponse {
+            category: definition.category.clone(),
+            version: definition.version,
+            ..v1::DefineResponse::default()
+        };
+        let (known, seen) =
+            self.known_definition(shard, request.get_ref(), &definition.category).await?;
+        if let Some(known) = known {
+            let is_merged_into = async {
+                let is_declared = || shard.aggregates().is_declared(definition);
+                Ok::<_, Status>(
+                    known.version == definition.version && is_declared().await.map_err(refused)?,
+                )
+            };
+            if *known == *definition || is_merged_into.await? {
+                let target = Target::Stream(Definition::stream_of(&known.category));
+                return Ok(v1::DefineResponse {
+                    repeated: true,
+                    session_token: token_of(shard, target, seen).await,
+                    ..response
+                });
+            }
+            check_version(&known, definition)?;
+        }
+        let session_token = request.get_ref().session_token.clone();
+        let append = v1::AppendRequest { session_token, ..declaring(shard, definition) };
+        let appended = self.append_rule(shard, request, append).await?;
+        (response.dot, response.session_token) = (appended.first, appended.session_token);
+        Ok(response)
+    }
+}
+
+/// Refuses a changed definition that does not have a higher version.
+fn check_version(known: &Definition, wanted: &Definition) -> Result<(), Status> {
+    let next = known.version.saturating_add(1);
+    if wanted.version >= next {
+        return Ok(());
+    }
+    let changed = known.fields.keys().filter_map(|name| {
+        let old = known.type_of(name)?;
+        match wanted.type_of(name) {
+            Some(new) if new != old => Some(format!("fields.{name} was {old} and would be {new}")),
+            Some(_) => None,
+            None => Some(format!("fields.{name} would be gone")),
+        }
+    });
+    let changed: Vec<_> = changed.collect();
+    let what =
+        if changed.is_empty() { "it says something else".into() } else { changed.join(", ") };
+    let problem = format!(
+        "is {}, and version {} of {} is there: {what}. A change needs version {next}; its aggregates are \
+         built anew from the events",
+        wanted.version, known.version, known.category
+    );
+    let limit = known.version.into();
+    let actual = wanted.version.into();
+    let code = Code::FailedPrecondition;
+    let field = "definition.version";
+    Err(convert::invalid_as(code, field, &problem, limit, actual))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn definition(version: u32, fields: serde_json::Value) -> Definition {
+        Definition::from_json(&json!({ "category": "c", "version": version, "fields": fields }))
+            .unwrap()
+    }
+
+    #[test]
+    fn a_change_needs_a_higher_version_and_says_what_changes() {
+        let known = definition(2, json!({ "n": "pn-counter", "m": "max" }));
+        assert!(check_version(&known, &definition(3, json!({ "n": "g-counter" }))).is_ok());
+        let status =
+            check_version(&known, &definition(2, json!({ "n": "g-counter" }))).unwrap_err();
+        assert_eq!(status.code(), Code::FailedPrecondition);
+        let text = status.message();
+        assert!(
+            text.contains("fields.m would be gone, fields.n was pn-counter and would be g-counter"),
+            "{text}"
+        );
+        assert!(text.contains("needs version 3"), "{text}");
+    }
+}
