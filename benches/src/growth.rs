@@ -2,6 +2,7 @@
 //!
 //! A case takes one size, fills a new store, and returns figures. Its table has a column for each size and binary.
 
+mod aggregates;
 mod load;
 mod reads;
 mod space;
@@ -93,6 +94,14 @@ enum Case {
     Throttle,
     /// CPU of appends and of a recent replay, by events
     Appends,
+    /// CPU of an edit of a list, by elements
+    List,
+    /// CPU to read one key of a map and its top ten, by keys
+    Map,
+    /// Memory for queries of large aggregates, by queries at once
+    Queries,
+    /// Memory and time to start, by aggregates
+    Aggregates,
 }
 
 /// Measured values with their names. Each run of a case gives the same names.
@@ -115,6 +124,10 @@ impl Case {
             Self::History => ("KiB a segment", &[1_024]),
             Self::Throttle => ("regions", &[3, 5]),
             Self::Appends => ("events", &[1_000_000]),
+            Self::List => ("elements", &[1_000, 100_000]),
+            Self::Map => ("keys", &[1_000, 100_000]),
+            Self::Queries => ("queries", &[60]),
+            Self::Aggregates => ("aggregates", &[1_000_000, 5_000_000]),
         }
     }
 
@@ -129,6 +142,10 @@ impl Case {
             Self::History => space::history(args, launch, size).await,
             Self::Throttle => load::throttle(args, launch, size).await,
             Self::Appends => load::appends(args, launch, size).await,
+            Self::List => aggregates::list(args, launch, size).await,
+            Self::Map => aggregates::map(args, launch, size).await,
+            Self::Queries => aggregates::queries(args, launch, size).await,
+            Self::Aggregates => aggregates::many(args, launch, size).await,
         }
     }
 }
