@@ -37,9 +37,10 @@ pub const EVENT_TYPE: &str = RIGHTS_TYPE;
 /// without these rules, and their snapshots cannot be corrected.
 pub const MARK: &str = "$counters";
 
-/// Returns true if an event of this type ends the counters of its stream.
-pub fn ends(kind: &str, is_marked: bool) -> bool {
-    is_marked && is_marker(kind)
+/// Returns true if an event changes rights or deletes its stream, and has [`MARK`].
+pub fn is_marked(event: &EventRef<'_>) -> bool {
+    (event.kind == EVENT_TYPE || is_marker(event.kind))
+        && event.metadata().any(|(key, _)| key == MARK)
 }
 
 /// Returns true if an event of type [`EVENT_TYPE`] has an operation on another kind of field.
@@ -74,7 +75,7 @@ impl<'a> From<&'a Event> for Written<'a> {
 
 impl<'a> From<&EventRef<'a>> for Written<'a> {
     fn from(event: &EventRef<'a>) -> Self {
-        let is_marked = event.metadata().any(|(key, _)| key == MARK);
+        let is_marked = is_marked(event);
         Self {
             stream: event.stream,
             kind: event.kind,
@@ -86,7 +87,7 @@ impl<'a> From<&EventRef<'a>> for Written<'a> {
 
 impl Written<'_> {
     pub(crate) fn ends_counters(&self) -> bool {
-        ends(self.kind, self.is_marked)
+        self.is_marked && is_marker(self.kind)
     }
 }
 
@@ -266,7 +267,7 @@ impl Rights {
         self.ends.contains_key(stream)
     }
 
-    /// Takes in a marker that [`ends`] the counters of its stream.
+    /// Takes in a marker that ends the counters of its stream.
     pub(crate) fn end(&mut self, stream: &str, dot: Dot) {
         for counters in self.held.values_mut().chain([&mut self.debts]) {
             for counter in counters_in(counters, stream) {

@@ -64,7 +64,6 @@ use crate::happened::Happened;
 use crate::id::Dot;
 use crate::json::{Json, Map};
 use crate::planted::{self, Bug};
-use crate::rights;
 use crate::stamp::Stamp;
 use field::Field;
 use list::{Ids, List};
@@ -91,7 +90,7 @@ pub struct Input<'a> {
     pub payload: &'a [u8],
     /// Time and region that the event names itself, for `@time` and `@region`.
     pub happened: Happened<'a>,
-    /// True if the event has [`rights::MARK`].
+    /// True if the event changes rights or deletes its stream, and [is marked](crate::rights::is_marked).
     pub is_marked: bool,
 }
 
@@ -220,13 +219,13 @@ impl State {
     }
 
     /// Counts an event that is deleted, or deletes. Only bounded counters notice it: rights are
-    /// changed also by a deleted event, and end with a marker that [is marked](rights::MARK).
+    /// changed also by a deleted event, and end with a marker that [is marked](crate::rights::is_marked).
     pub fn apply_deleted(&mut self, definition: &Definition, input: &Input<'_>, stable: &Context) {
         self.events += 1;
         if !definition.has_bounded_counter() {
             return;
         }
-        if rights::ends(input.kind, input.is_marked) {
+        if input.is_marked && input.kind != RIGHTS_TYPE {
             self.ends.retain(|end| !input.held.covers_dot(end));
             self.ends.push(input.dot.clone());
             let fields = definition.merged().zip(&mut self.fields);

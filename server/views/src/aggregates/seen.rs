@@ -111,8 +111,7 @@ fn seen_at<'a>(
         let identity = identity(event.id, producer.as_ref(), nth_of_request, &dot);
         let position = start + nth as u64;
         let revision = revisions[nth];
-        let is_marked =
-            event.is_of_the_store() && event.metadata().any(|(key, _)| key == rights::MARK);
+        let is_marked = rights::is_marked(&event);
         let event = bundle.view(&event);
         Seen { position, revision, dot, stamp: bundle.stamp(), held, identity, is_marked, event }
     })
