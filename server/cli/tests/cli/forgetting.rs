@@ -279,7 +279,7 @@ fn saved_keys_are_restored_except_forgotten_ones_and_only_with_their_master_key(
     let (_dir, mut new) = one_region();
     restart_with_master_key(&mut new);
     at(&new, &format!("import {export}"));
-    assert!(!shows(&new, "read --all", "Babbage").contains("forgotten"));
+    assert!(shows(&new, "read --all", "Babbage").contains("(forgotten)"));
     new.stop();
     assert!(!holds(&new.data(), b"Babbage"));
 }
@@ -314,4 +314,31 @@ fn recovering_lost_events_brings_back_nothing_that_was_deleted_or_forgotten() {
     let all = shows(us, "read --all", "Turing");
     assert!(!all.contains("Lost") && all.matches("FileChanged").count() == 2, "{all}");
     refused(us, "append user-1 Named --subject p1", "p1 is forgotten");
+}
+
+#[test]
+fn a_forgotten_event_keeps_its_tags_through_an_import_and_counts_in_no_aggregate() {
+    let (dir, mut old) = one_region();
+    restart_with_master_key(&mut old);
+    let [definition, schema, export] = ["user.toml", "user.json", "all.ndjson"]
+        .map(|name| dir.path().join(name).display().to_string());
+    let counted =
+        "category = 'user'\nversion = 1\nfields.n = 'pn-counter'\non.Claimed = ['n += 1']";
+    std::fs::write(&definition, counted).unwrap();
+    at(&old, &format!("aggregate define {definition}"));
+    let claim = "append user-1 Claimed --data {} --tag name:ada --unless tag=name:ada";
+    at(&old, &format!("{claim} --subject p1"));
+    at(&old, "append user-1 Claimed --data {}");
+    at(&old, "forget p1");
+    at(&old, &format!("export {export}"));
+
+    let (_dir, new) = one_region();
+    std::fs::write(&schema, r#"{"types":{"Claimed":{"type":"object"}}}"#).unwrap();
+    at(&new, &format!("schemas set user {schema}"));
+    for added in ["4 events added", "0 events added"] {
+        assert!(at(&new, &format!("import {export}")).starts_with(added));
+        refused(&new, claim, "condition");
+        assert!(at(&new, "read --tag name:ada").contains("(forgotten)"));
+        assert!(at(&new, "aggregate get user-1 --json").contains(r#""n":1"#));
+    }
 }

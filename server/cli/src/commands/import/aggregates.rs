@@ -191,9 +191,11 @@ impl<'a> Fold<'a> {
             payload: &entry.payload,
             happened: Happened { unix_ms: Some(entry.unix_ms), region: Some(&entry.region) },
         };
-        // A bad event had no effect in the old installation either.
-        let _ = self.merged.apply(self.definition, &input, stable, origins);
-        let _ = self.ordered.apply(self.definition, &input, stable, origins);
+        if !entry.is_forgotten() {
+            // A bad event had no effect in the old installation either.
+            let _ = self.merged.apply(self.definition, &input, stable, origins);
+            let _ = self.ordered.apply(self.definition, &input, stable, origins);
+        }
         if !step.is_retry {
             self.ids.add(step.id, &entry.metadata);
         }

@@ -18,7 +18,7 @@ use anabranch_core::event::category;
 use anabranch_core::shard::is_of_rules;
 use anabranch_core::system::SystemStream;
 use anabranch_core::{
-    Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, retention, rights, subject,
+    Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, retention, rights,
 };
 
 use super::{Remarks, TIMEOUT};
@@ -44,7 +44,7 @@ pub enum Fate {
     Tombstone,
     /// Number of partitions of a log topic. Missing ones are added after all events.
     Partitions,
-    /// Record that has no meaning here, such as a vote about the old regions, a deletion, or a forgotten event.
+    /// Record that has no meaning here, such as a vote about the old regions, or a deletion.
     Dropped,
 }
 
@@ -70,7 +70,9 @@ impl Fate {
     }
 
     fn of_event(entry: &Entry) -> Self {
-        if entry.metadata.contains_key(subject::FORGOTTEN) || entry.kind == retention::DELETED {
+        // An exported event stays without its payload, because conditions match its type and tags.
+        let is_emptied = entry.source.is_some() && entry.payload.is_empty();
+        if (entry.is_forgotten() && !is_emptied) || entry.kind == retention::DELETED {
             Self::Dropped
         } else if entry.kind == retention::TOMBSTONED {
             Self::Tombstone
