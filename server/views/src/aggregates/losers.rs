@@ -91,7 +91,8 @@ pub(super) fn losers(
     let has_lost = |event: &&Written| {
         let against: Vec<Run> = by_origin.values().filter_map(|of| concurrent(event, of)).collect();
         !against.is_empty() && {
-            let winner = first_of(&resolutions, &event.dot, &against).map(|one| &one.winner);
+            let winner = first_of(&resolutions, |one| one.covers(&event.dot, &against));
+            let winner = winner.map(|one| &one.winner);
             policy.standing(&event.dot, event.stamp, &against, winner) == Standing::Lost
         }
     };
