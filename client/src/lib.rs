@@ -93,7 +93,7 @@ pub use anabranch_core::groups::{GroupRefused, Outcome, Why as GroupRefusal};
 pub use anabranch_core::refusal::{
     ConditionFailed, Inactive, Invalid, Refusal, WriteLost, WrongRevision,
 };
-pub use anabranch_core::retention::{Rule, Scope};
+pub use anabranch_core::retention::{RetentionPolicy, Rule, Scope};
 pub use anabranch_core::shard::shard_of;
 pub use anabranch_core::{Context, Dot, EventId, Origin, ProducerId, ReadOrder as Order, Stamp};
 pub use anabranch_proto::convert::Expected as Expect;
