@@ -55,7 +55,7 @@ pub fn first_failure(
     let Condition { query, after, within, .. } = condition;
     let store = view.store();
     let target = Target::from(within.clone());
-    let is_new = |one: &PlacedEvent| {
+    let mut is_new = |one: &PlacedEvent| {
         one.seq() > after.seq(one.origin()) && within.contains(&one.event.stream)
     };
     // Without a cursor, no old bundle is read to find the start. It may be in the archive.
@@ -68,9 +68,7 @@ pub fn first_failure(
     };
     let types = vec![DELETED.to_owned(), TOMBSTONED.to_owned()];
     let markers = Query { items: vec![Item { types, tags: Vec::new() }] };
-    while let Some(marker) =
-        first_stored(store, &target, &markers, open.clone(), &mut |one| is_new(one))?
-    {
+    while let Some(marker) = first_stored(store, &target, &markers, open.clone(), &mut is_new)? {
         if matches!(within, Within::Stream(_)) || may_have_read(store, query, read, &marker)? {
             return Ok(Some(marker));
         }
