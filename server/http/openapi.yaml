@@ -32,6 +32,7 @@ paths:
       parameters: &page
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/direction"
+        - $ref: "#/components/parameters/with_cursor"
         - $ref: "#/components/parameters/from"
         - $ref: "#/components/parameters/revision"
         - $ref: "#/components/parameters/position"
@@ -422,8 +423,13 @@ components:
     direction:
       name: direction
       in: query
-      description: Backward reads begin at the end, and have no cursor.
+      description: Backward reads begin at the end, and have a cursor only with `with_cursor`.
       schema: {type: string, enum: [forwards, backwards], default: forwards}
+    with_cursor:
+      name: with_cursor
+      in: query
+      description: Give a backward read a cursor for a condition. The read must begin at the end, in regional order.
+      schema: {type: boolean, default: false}
     limit:
       name: limit
       in: query
@@ -537,7 +543,7 @@ components:
         query: {$ref: "#/components/schemas/Query"}
         category: {type: string, description: "Look only in this category."}
         stream: {type: string, description: "Look only in this stream. Not together with category."}
-        after: {$ref: "#/components/schemas/Hex", description: "Cursor of a read with this query or a wider one."}
+        after: {$ref: "#/components/schemas/Hex", description: "Cursor of a read with this query or a wider one, or several such cursors in a row."}
         strict: {type: boolean, default: false, description: "Refuse the append unless a home checks it for all regions."}
     NewEvent:
       type: object
