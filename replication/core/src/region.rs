@@ -771,7 +771,11 @@ impl Region {
         self.requests.receipt_of(tag)
     }
     /// Returns the result of the request that has written the event with this id, if it is remembered.
-    pub fn receipt_of_event(&self, stream: &str, id: crate::EventId) -> Option<Arc<Receipt>> {
+    pub fn receipt_of_event(
+        &self,
+        stream: &str,
+        id: crate::event::EventId,
+    ) -> Option<Arc<Receipt>> {
         self.requests.receipt_of_event(stream, id)
     }
     /// Returns true if this very request is remembered as written. Encrypted and resident payloads are not compared.

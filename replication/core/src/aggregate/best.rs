@@ -4,6 +4,7 @@
 use std::cmp::Ordering;
 
 use super::tag::{Loader, Place, Tag, Writer, is_stable};
+use super::twins::Twins;
 use super::value::Value;
 use crate::codec::{DecodeError, Put};
 use crate::context::Context;
@@ -43,6 +44,7 @@ pub(super) struct Best {
     /// Offers, the best first.
     offers: Vec<Offer>,
     look_at: usize,
+    twins: Twins,
 }
 
 const OFFERS_MIN: usize = 16;
@@ -55,6 +57,7 @@ impl Best {
         place: &Place<'_>,
         stable: &Context,
     ) {
+        self.twins.note(place, &[], stable);
         let offer = Offer { stamp: place.stamp, tag: place.tag.clone(), value };
         // A region that clears the new offer has also seen what the new offer's region held. So
         // lesser offers among that can go.
@@ -77,22 +80,29 @@ impl Best {
     pub(super) fn settle(&mut self, stable: &Context) {
         let mut has_best = false;
         self.offers.retain(|offer| {
-            !is_stable(&offer.tag, stable) || !std::mem::replace(&mut has_best, true)
+            !is_stable(&offer.tag, stable)
+                || self.twins.has(&offer.tag)
+                || !std::mem::replace(&mut has_best, true)
         });
+        self.twins.settle(self.offers.iter().map(|offer| &offer.tag), stable);
     }
 
+    /// Returns the best value. Retries in opposite orders can replace each other. Then the best of them counts.
     pub(super) fn value(&self) -> Option<&Value> {
-        self.offers.first().map(|offer| &offer.value)
+        let is_there = |tag: &Tag| self.offers.iter().any(|offer| offer.tag == *tag);
+        let whole = self.offers.iter().find(|offer| self.twins.is_whole(&offer.tag, is_there));
+        whole.or(self.offers.first().filter(|_| self.offers.len() > 1)).map(|offer| &offer.value)
     }
     /// Returns the number of records that [`settle`](Self::settle) searches.
     pub(super) fn records(&self) -> usize {
         self.offers.len()
     }
     pub(super) fn is_blank(&self) -> bool {
-        self.offers.is_empty()
+        self.offers.is_empty() && self.twins.is_empty()
     }
     pub(super) fn memory(&self) -> usize {
-        self.offers.iter().map(|offer| size_of::<Offer>() + offer.value.bytes()).sum()
+        let offers = self.offers.iter().map(|offer| size_of::<Offer>() + offer.value.bytes());
+        offers.sum::<usize>() + self.twins.memory()
     }
 
     pub(super) fn encode(&self, out: &mut Writer) {
@@ -102,6 +112,7 @@ impl Best {
             out.tag(&offer.tag);
             offer.value.encode(&mut out.bytes);
         }
+        self.twins.encode(out);
     }
     pub(super) fn decode(better: Better, from: &mut Loader) -> Result<Self, DecodeError> {
         let count = from.reader.count("offers", 12)?;
@@ -113,6 +124,6 @@ impl Best {
             })
             .collect::<Result<Vec<Offer>, DecodeError>>()?;
         offers.sort_by(|a, b| better.compare(b, a));
-        Ok(Self { offers, look_at: 2 * count })
+        Ok(Self { offers, look_at: 2 * count, twins: Twins::decode(from)? })
     }
 }

@@ -76,6 +76,12 @@ struct Request<T> {
     first: Attempt<T>,
 }
 
+impl<T> Request<T> {
+    fn is_in(&self, cut: &Context) -> bool {
+        self.dots.iter().any(|dot| cut.covers_dot(dot))
+    }
+}
+
 /// Requests of which a further copy may still arrive, by their identity `K`.
 ///
 /// If a region accepts a request although it holds one with the same identity, it had forgotten the
@@ -98,8 +104,7 @@ impl<K: Ord + Clone + Stored, T: Stored> Copies<K, T> {
     pub(crate) fn take(&mut self, key: K, new: Attempt<T>, held: &Context) -> Option<Attempt<T>> {
         self.unstable.insert(&new.dot, key.clone());
         let requests = self.requests.entry(key).or_default();
-        let is_unheard = |one: &&mut Request<T>| !one.dots.iter().any(|dot| held.covers_dot(dot));
-        let Some(request) = requests.iter_mut().find(is_unheard) else {
+        let Some(request) = requests.iter_mut().find(|one| !one.is_in(held)) else {
             requests.reserve_exact(1);
             requests.push(Request { dots: vec![new.dot.clone()], first: new });
             return None;
@@ -107,6 +112,12 @@ impl<K: Ord + Clone + Stored, T: Stored> Copies<K, T> {
         request.dots.push(new.dot.clone());
         let is_first = (new.stamp, &new.dot) < (request.first.stamp, &request.first.dot);
         Some(if is_first { std::mem::replace(&mut request.first, new) } else { new })
+    }
+
+    /// Returns the events of the request that a copy joins, if its region held `held`.
+    pub(crate) fn unheard(&self, key: &K, held: &Context) -> &[Dot] {
+        let mut requests = self.requests.get(key).into_iter().flatten();
+        requests.find(|one| !one.is_in(held)).map_or(&[], |one| &one.dots)
     }
 
     /// Drops the requests that every region holds. The region of every later event knows of them.

@@ -69,10 +69,14 @@ impl Field {
             (Self::Best(best), Action::Offer(value) | Action::Set(value)) => {
                 best.offer(kind.better(), value.clone(), place, stable);
             }
-            (Self::Set(set), Action::Set(value)) => set.replace(value.clone(), place),
-            (Self::Set(set), Action::Add(value)) => set.add(value.clone(), place),
+            (Self::Set(set), Action::Set(value)) => set.replace(value.clone(), place, stable),
+            (Self::Set(set), Action::Add(value)) => {
+                // Nothing removes a member of a g-set, so its copies need no records.
+                let may_repeat = place.may_repeat && *kind != Kind::GSet;
+                set.add(value.clone(), &Place { may_repeat, ..place.clone() }, stable);
+            }
             (Self::Set(set), Action::Remove(value)) => set.remove(value, place),
-            (Self::Set(set), Action::Enable) => set.add(Value::Null, place),
+            (Self::Set(set), Action::Enable) => set.add(Value::Null, place, stable),
             (Self::Set(set), Action::Disable) => set.clear(place),
             (field, Action::Clear) => field.clear(kind, place),
             (Self::List(list), _) => list.apply(action, place, stable),
@@ -106,7 +110,8 @@ impl Field {
             (Self::List(list), _) => list.settle(stable),
             (Self::Bounded(bounded), _) => bounded.settle(stable),
             (Self::Map(map), Kind::Map(inner, _)) => map.settle(inner, stable),
-            (Self::Set(_) | Self::Map(_), _) => {}
+            (Self::Set(set), _) => set.settle(stable),
+            (Self::Map(_), _) => unreachable!("a map is of kind map"),
         }
     }
 
@@ -116,7 +121,8 @@ impl Field {
             Self::Counter(counter) => counter.records(),
             Self::Best(best) => best.records(),
             Self::List(list) => list.records(),
-            Self::Bounded(_) | Self::Set(_) | Self::Map(_) => 0,
+            Self::Set(set) => set.records(),
+            Self::Bounded(_) | Self::Map(_) => 0,
         }
     }
 
@@ -125,7 +131,7 @@ impl Field {
             Self::Counter(counter) => counter.is_blank(),
             Self::Bounded(bounded) => bounded.is_blank(),
             Self::Best(best) => best.is_blank(),
-            Self::Set(set) => set.is_empty(),
+            Self::Set(set) => set.is_blank(),
             Self::List(list) => list.is_blank(),
             Self::Map(map) => map.is_blank(),
         }
@@ -137,7 +143,8 @@ impl Field {
             (Self::Counter(counter), _) => Json::from_total(&counter.total()),
             (Self::Bounded(bounded), _) => bounded.value(),
             (Self::Best(best), _) => best.value().map_or(Json::Null, Value::to_json),
-            (Self::Set(set), Kind::Flag) => Json::Bool(!set.is_empty()),
+            (Self::Set(set), Kind::Flag) => Json::Bool(set.members().next().is_some()),
+            (Self::Set(set), Kind::MvRegister) => set.values().map(Value::to_json).collect(),
             (Self::Set(set), _) => set.members().map(Value::to_json).collect(),
             (Self::List(list), _) => list.value(),
             (Self::Map(map), Kind::Map(inner, _)) => {

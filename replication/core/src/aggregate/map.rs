@@ -8,6 +8,7 @@ use super::field::Field;
 use super::memory;
 use super::operation::Action;
 use super::tag::{Loader, Place, Tag, Writer, is_stable};
+use super::twins::Twins;
 use super::value::Value;
 use crate::codec::{DecodeError, Put};
 use crate::context::Context;
@@ -23,6 +24,8 @@ pub(super) struct Entries {
     entries: BTreeMap<Box<str>, Entry>,
     /// Clears that a write must have seen to count, if removals win.
     clears: Vec<Tag>,
+    /// Copies of the updates, if writes win.
+    twins: Twins,
     /// Number of operations since the keys were last searched for records to drop.
     since: usize,
     /// Number of records that the last search found and kept.
@@ -76,16 +79,8 @@ impl Entry {
         self.updates.is_empty() && self.removals.is_empty() && self.field.is_blank()
     }
 
-    fn shown(&self) -> Option<&Field> {
-        (!self.updates.is_empty()).then_some(&self.field)
-    }
-
-    /// Keeps only the last of the updates that every region holds. One is enough, because a later
-    /// removal of the key has seen them all.
-    fn settle(&mut self, stable: &Context) {
-        let last = self.updates.iter().filter(|tag| is_stable(tag, stable)).max().cloned();
-        self.updates.retain(|tag| !is_stable(tag, stable) || Some(tag) == last.as_ref());
-        self.removals.retain(|tag| !is_stable(tag, stable));
+    fn shown(&self, twins: &Twins) -> Option<&Field> {
+        twins.any_whole(&self.updates).then_some(&self.field)
     }
 }
 
@@ -114,7 +109,12 @@ impl Entries {
                     supersede(&mut entry.removals, place);
                 }
             } else if self.clears.iter().chain(&entry.removals).all(|tag| place.held(tag)) {
-                supersede(&mut entry.updates, place);
+                if wins == Wins::Write && place.may_repeat {
+                    self.twins.note(place, key.as_bytes(), stable);
+                    entry.updates.push(place.tag.clone());
+                } else {
+                    supersede(&mut entry.updates, place);
+                }
                 entry.field.apply(inner, None, action, place, stable);
             }
             if entry.is_blank() {
@@ -149,10 +149,12 @@ impl Entries {
         self.clears.retain(|tag| !is_stable(tag, stable));
         self.entries.retain(|_, entry| {
             entry.field.settle(inner, stable);
-            entry.settle(stable);
-            self.left += 1 + entry.field.records();
+            self.twins.thin_out(&mut entry.updates, stable);
+            entry.removals.retain(|tag| !is_stable(tag, stable));
+            self.left += entry.updates.len().max(1) + entry.field.records();
             !entry.is_blank()
         });
+        self.twins.settle(self.entries.values().flat_map(|entry| &entry.updates), stable);
     }
 
     /// Returns the field under a key, also if the key is removed and only records are left.
@@ -162,12 +164,12 @@ impl Entries {
 
     /// Returns the field under a key that exists.
     pub(super) fn get(&self, key: &str) -> Option<&Field> {
-        self.entries.get(key)?.shown()
+        self.entries.get(key)?.shown(&self.twins)
     }
 
     /// Returns the keys that exist, with their fields.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Field)> {
-        self.entries.iter().filter_map(|(key, entry)| Some((&**key, entry.shown()?)))
+        self.entries.iter().filter_map(|(key, entry)| Some((&**key, entry.shown(&self.twins)?)))
     }
 
     /// Returns the keys with the best values, the best first. It looks only at keys that have changed since the last call.
@@ -197,7 +199,7 @@ impl Entries {
     }
 
     pub(super) fn is_blank(&self) -> bool {
-        self.entries.is_empty() && self.clears.is_empty()
+        self.entries.is_empty() && self.clears.is_empty() && self.twins.is_empty()
     }
 
     /// Returns the approximate bytes of memory in use. The ranking always counts, because a read may make it.
@@ -209,10 +211,12 @@ impl Entries {
             + memory::tree::<Box<str>, Entry>(self.entries.len())
             + self.entries.len() * 3 * size_of::<(Score, Box<str>)>()
             + entries.sum::<usize>()
+            + self.twins.memory()
     }
 
     pub(super) fn encode(&self, out: &mut Writer) {
         out.tags(&self.clears);
+        self.twins.encode(out);
         out.bytes.put_varint(self.entries.len() as u64);
         for (key, entry) in &self.entries {
             out.bytes.put_slice_with_len(key.as_bytes());
@@ -224,6 +228,7 @@ impl Entries {
 
     pub(super) fn decode(inner: &Kind, from: &mut Loader) -> Result<Self, DecodeError> {
         let clears = from.tags()?;
+        let twins = Twins::decode(from)?;
         let mut entries = BTreeMap::new();
         for _ in 0..from.reader.count("keys of a map", 3)? {
             let key = from.reader.text("key of a map")?;
@@ -231,6 +236,6 @@ impl Entries {
             let field = Field::decode(inner, from)?;
             entries.insert(key.as_str().into(), Entry { updates, removals, field });
         }
-        Ok(Self { left: entries.len(), entries, clears, since: 0, ranking: None })
+        Ok(Self { left: entries.len(), entries, clears, twins, since: 0, ranking: None })
     }
 }

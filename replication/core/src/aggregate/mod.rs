@@ -39,6 +39,7 @@ mod tag;
 #[cfg(test)]
 mod tests;
 mod trial;
+mod twins;
 mod value;
 mod work;
 
@@ -105,7 +106,13 @@ impl Input<'_> {
             observed: None,
             undone: false,
             is_marked: self.is_marked,
+            may_repeat: self.may_repeat(),
         }
+    }
+
+    /// Returns false if the client gave no id, so that no other event can be the same request.
+    fn may_repeat(&self) -> bool {
+        self.identity != u128::from_be_bytes(EventId::of_dot(self.dot).0)
     }
 
     fn payload(&self) -> Payload<'_> {

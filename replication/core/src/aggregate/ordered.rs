@@ -23,7 +23,6 @@ use super::value::Value;
 use super::{BadEvent, Input};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
-use crate::event::EventId;
 use crate::json::{Map, Number};
 
 const VERSION: u8 = 2;
@@ -75,11 +74,7 @@ impl Ordered {
     }
 
     fn is_repeat(&mut self, input: &Input<'_>, stable: &Context, origins: &mut Origins) -> bool {
-        if input.identity == u128::from_be_bytes(EventId::of_dot(input.dot).0) {
-            // The client gave no id, so no other event can be the same request.
-            return false;
-        }
-        self.repeats.take(&input.place(0, origins), stable)
+        input.may_repeat() && self.repeats.take(&input.place(0, origins), stable)
     }
 
     /// Counts events that are deleted. They have no effect.

@@ -61,6 +61,8 @@ pub(crate) struct Place<'a> {
     pub(crate) undone: bool,
     /// True if its event has [`rights::MARK`](crate::rights::MARK).
     pub(crate) is_marked: bool,
+    /// True if another region may have a copy of it.
+    pub(crate) may_repeat: bool,
 }
 
 impl Place<'_> {

@@ -97,6 +97,8 @@ struct World {
     clients_say: bool,
     /// True if ids are used again for other requests, even where the first request is known.
     reused: bool,
+    /// True if requests reach several regions. The `crdts` crate takes each copy for a write of its own.
+    retries: bool,
 }
 
 impl World {
@@ -116,8 +118,17 @@ impl World {
         let rng = SmallRng::seed_from_u64(seed);
         let clients_say = seed.is_multiple_of(2);
         let made = BTreeMap::new();
-        let reused = seed % 5 > 2;
-        Self { rng, definition, places, made, identities: 0, clients_say, reused }
+        let reused = seed % 5 > 2 && seed < 300;
+        Self {
+            rng,
+            definition,
+            places,
+            made,
+            identities: 0,
+            clients_say,
+            reused,
+            retries: seed < 300,
+        }
     }
 
     fn stable(&self, at: usize) -> Context {
@@ -301,6 +312,8 @@ struct Spec<'a> {
     operations: Vec<(&'a Made, u32, &'a Operation)>,
 }
 
+type Write<'a> = (&'a Made, u32, &'a Action);
+
 impl<'a> Spec<'a> {
     fn of(made: &'a BTreeMap<Dot, Made>) -> Self {
         let operations = made.values().flat_map(|made| {
@@ -345,7 +358,10 @@ impl<'a> Spec<'a> {
             let there = operation.field == field && operation.key.as_deref() == key;
             adds && there && *n == nth && other.identity == made.identity
         });
-        let mut here: Vec<_> = here.map(|(other, _, _)| *other).collect();
+        Self::of_request(here.map(|(other, _, _)| *other).collect(), made)
+    }
+
+    fn of_request(mut here: Vec<&'a Made>, made: &Made) -> Vec<&'a Made> {
         here.sort_by_key(|other| other.held.events());
         let mut before: BTreeMap<&Dot, usize> = BTreeMap::new();
         for other in &here {
@@ -377,34 +393,53 @@ impl<'a> Spec<'a> {
                 json!(counted.map(amount).sum::<i64>())
             }
             Kind::Max | Kind::Min | Kind::LwwRegister => {
-                let offers = left.iter().map(|(made, nth, action)| match action {
-                    Action::Offer(value) | Action::Set(value) => {
-                        (made.stamp, &made.dot, nth, value)
-                    }
+                let value = |action: &Action| match action {
+                    Action::Offer(value) | Action::Set(value) => value.clone(),
                     other => panic!("{other:?}"),
-                });
-                let best = match kind {
-                    Kind::Max => offers.map(|offer| offer.3).max(),
-                    Kind::Min => offers.map(|offer| offer.3).min(),
-                    _ => {
-                        offers.max_by_key(|(stamp, dot, nth, _)| (*stamp, *dot, *nth)).map(|o| o.3)
+                };
+                let compare = |a: &Write<'_>, b: &Write<'_>| {
+                    let written = (a.0.stamp, &a.0.dot, a.1).cmp(&(b.0.stamp, &b.0.dot, b.1));
+                    match kind {
+                        Kind::Max => value(a.2).cmp(&value(b.2)).then(written),
+                        Kind::Min => value(b.2).cmp(&value(a.2)).then(written),
+                        _ => written,
                     }
                 };
-                best.map_or(Json::Null, |value| value.to_json().rounded())
+                // A write replaces the worse ones that its region held.
+                let all = self.writes(field, key);
+                let mut alive = left;
+                alive.retain(|one| {
+                    let held =
+                        |by: &Write<'_>| Self::seen((by.0, by.1), (one.0, one.1), &by.0.held);
+                    !all.iter().any(|by| held(by) && compare(by, one).is_gt())
+                });
+                let counting = Self::whole_or_tied(&all, alive, |_, _| true);
+                let best = counting.into_iter().max_by(compare);
+                best.map_or(Json::Null, |best| value(best.2).to_json().rounded())
             }
             Kind::List | Kind::Ordered(_) => panic!("these types are checked elsewhere"),
             Kind::BoundedCounter => unreachable!("tests/model checks rights"),
             Kind::Map(inner, _) => {
                 let mut map = serde_json::Map::new();
                 for key in ["k0", "k1"] {
-                    if !self.left(field, Some(key)).is_empty() && **inner != Kind::List {
+                    let (all, left) = (self.writes(field, Some(key)), self.left(field, Some(key)));
+                    if !Self::whole(&all, &left, |_, _| true).is_empty() && **inner != Kind::List {
                         map.insert(key.into(), self.value(inner, field, Some(key)));
                     }
                 }
                 Json::Object(map)
             }
             Kind::MvRegister | Kind::GSet | Kind::OrSet | Kind::Flag => {
-                let members = self.members(&left, key.is_some());
+                let (all, alive) = (self.writes(field, key), Self::additions(&left, key.is_some()));
+                let counting = match kind {
+                    Kind::MvRegister => Self::whole_or_tied(&all, alive, Action::eq),
+                    _ => Self::whole(&all, &alive, Action::eq),
+                };
+                let value = |(_, _, action): Write<'_>| match action {
+                    Action::Add(value) | Action::Set(value) => value.clone(),
+                    _ => Value::Null,
+                };
+                let members: BTreeSet<Value> = counting.into_iter().map(value).collect();
                 match kind {
                     Kind::Flag => json!(!members.is_empty()),
                     _ => members.iter().map(|value| value.to_json().rounded()).collect(),
@@ -413,7 +448,43 @@ impl<'a> Spec<'a> {
         }
     }
 
-    fn members(&self, left: &[(&Made, u32, &Action)], under_key: bool) -> BTreeSet<Value> {
+    /// Returns all operations on `field` and `key` that write something, cleared or not.
+    fn writes(&self, field: &str, key: Option<&str>) -> Vec<Write<'a>> {
+        let here = self.operations.iter().filter(|(_, _, operation)| {
+            let removes = matches!(operation.action, Action::Clear | Action::RemoveKey);
+            operation.field == field && operation.key.as_deref() == key && !removes
+        });
+        here.map(|(made, nth, operation)| (*made, *nth, &operation.action)).collect()
+    }
+
+    /// Returns the writes that are alive together with all their copies.
+    fn whole(
+        all: &[Write<'a>],
+        alive: &[Write<'a>],
+        alike: impl Fn(&Action, &Action) -> bool,
+    ) -> Vec<Write<'a>> {
+        let is_whole = |one: &&Write<'a>| {
+            let is_same = |other: &&Write<'a>| {
+                other.1 == one.1 && other.0.identity == one.0.identity && alike(other.2, one.2)
+            };
+            let copies =
+                Self::of_request(all.iter().filter(is_same).map(|other| other.0).collect(), one.0);
+            copies.iter().all(|copy| alive.iter().any(|it| it.0.dot == copy.dot && it.1 == one.1))
+        };
+        alive.iter().filter(is_whole).copied().collect()
+    }
+
+    fn whole_or_tied(
+        all: &[Write<'a>],
+        alive: Vec<Write<'a>>,
+        alike: impl Fn(&Action, &Action) -> bool,
+    ) -> Vec<Write<'a>> {
+        let whole = Self::whole(all, &alive, alike);
+        if whole.is_empty() && alive.len() > 1 { alive } else { whole }
+    }
+
+    /// Returns the additions that nothing took back.
+    fn additions(left: &[Write<'a>], under_key: bool) -> Vec<Write<'a>> {
         let alive = left.iter().filter_map(|(made, nth, action)| {
             let value = match action {
                 Action::Add(value) | Action::Set(value) => value.clone(),
@@ -429,7 +500,7 @@ impl<'a> Spec<'a> {
                 let by = if under_key { later.held.clone() } else { later.observed() };
                 takes && Self::seen((later, *n), (made, *nth), &by)
             });
-            (!taken_back).then_some(value)
+            (!taken_back).then_some((*made, *nth, *action))
         });
         alive.collect()
     }
@@ -441,7 +512,7 @@ impl World {
             let at = self.rng.random_range(0..self.places.len());
             match self.rng.random_range(0..10) {
                 0..4 => self.write(at),
-                4 => self.retry(at),
+                4 if self.retries => self.retry(at),
                 _ => drop(self.deliver(at)),
             }
         }
@@ -462,7 +533,7 @@ impl World {
                 "seed {seed}: {}",
                 place.origin
             );
-            if self.clients_say {
+            if self.clients_say || self.retries {
                 continue;
             }
             let tags: Json = place
@@ -526,7 +597,7 @@ impl World {
 
 #[test]
 fn any_causal_order_gives_what_the_set_of_events_says() {
-    for seed in 0..300 {
+    for seed in (0..300).chain((301..600).step_by(2)) {
         let mut world = World::new(seed, 2 + seed as usize % 3);
         world.run(30 + seed as usize % 120);
         world.check(seed);

@@ -246,3 +246,41 @@ fn losers_cannot_be_ignored_by_fields_that_take_nothing_back() {
         assert!(read(kind, "ignore").unwrap_err().starts_with("losers: cannot be ignored"));
     }
 }
+
+#[test]
+fn a_retry_does_not_bring_back_a_write_that_was_taken_back() {
+    let with = |does: &str, value: i64| json!({ "field": "f", "do": does, "value": value });
+    let under_key = |does: &str| json!({ "field": "f", "key": "k", "do": does, "value": 1 });
+    for (kind, write, undo, wanted) in [
+        ("lww-register", with("set", 1), with("set", 2), json!(2)),
+        ("mv-register", with("set", 1), with("set", 2), json!([2])),
+        ("mv-register", with("set", 1), with("clear", 0), json!([])),
+        ("max", with("offer", 1), with("clear", 0), json!(null)),
+        ("or-set", with("add", 1), with("remove", 1), json!([])),
+        ("flag", with("enable", 0), with("disable", 0), json!(false)),
+        ("map of pn-counter", under_key("increment"), under_key("remove-key"), json!({})),
+        ("map of lww-register", under_key("set"), under_key("remove-key"), json!({})),
+    ] {
+        // The write is taken back where it was tried first, or where it was tried again.
+        for steps in [[("eu", 1), ("eu", 2), ("us", 1)], [("eu", 1), ("us", 1), ("us", 2)]] {
+            let mut regions = Regions::new(json!({ "f": kind }));
+            for (region, identity) in steps {
+                regions.identity = identity;
+                regions.send(region, json!([if identity == 1 { &write } else { &undo }]));
+            }
+            assert_eq!(regions.value("f"), wanted, "{kind} {steps:?}");
+        }
+    }
+}
+
+#[test]
+fn retries_in_opposite_orders_leave_a_value() {
+    for (kind, wanted) in [("lww-register", json!(1)), ("mv-register", json!([1, 2]))] {
+        let mut regions = Regions::new(json!({ "f": kind }));
+        for (region, identity) in [("eu", 1_u8), ("eu", 2), ("us", 2), ("us", 1)] {
+            regions.identity = identity.into();
+            regions.send(region, json!([{ "field": "f", "do": "set", "value": identity }]));
+        }
+        assert_eq!(regions.value("f"), wanted);
+    }
+}
