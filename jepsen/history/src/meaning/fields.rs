@@ -1,5 +1,6 @@
 //! The right value of counters, registers, sets, flags and maps.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
@@ -61,7 +62,9 @@ fn check_map(inner: &str, all: &All<'_, '_>, shown: &Json) -> Result<(), String>
             writes.retain(|write| removals.iter().all(|removal| write.held(removal)));
             under.clone_from(&writes);
         }
-        if writes.iter().any(|write| !removals.iter().any(|removal| removal.held(write))) {
+        let mut kept = writes.clone();
+        kept.retain(|write| !removals.iter().any(|removal| removal.held(write)));
+        if !whole(&writes, &kept).is_empty() {
             right.push(key);
             check_plain(inner, &under, Operation::held, &shown[key])
                 .map_err(|why| format!("key {key}: {why}"))?;
@@ -89,25 +92,56 @@ fn check_plain<'a>(
             let is_about = |by: &Operation<'_>| takes != "remove" || value(by) == value(one);
             rest.iter().any(|by| saw(by, one) && by.verb == takes && is_about(by))
         };
-        let kept = living.clone().filter(|one| one.verb == adds && !is_taken(one));
-        let mut members: Vec<&Json> = kept.map(value).collect();
+        let kept: Vec<_> =
+            living.clone().filter(|one| one.verb == adds && !is_taken(one)).collect();
+        let counting = if adds == takes { whole_or_tied(&rest, kept) } else { whole(&rest, &kept) };
+        let mut members: Vec<&Json> = counting.into_iter().map(value).collect();
         members.sort_by_key(|member| rank(member));
         members.dedup();
         members.into_iter().cloned().collect::<Vec<Json>>()
     };
-    let mut values = living.clone().map(value);
+    // Returns the best value. A write replaces the worse ones that its region held.
+    let best = |order: fn(&Json, &Json) -> Ordering| {
+        let is_replaced = |one: &Operation<'a>| {
+            rest.iter().any(|by| by.held(one) && order(value(by), value(one)).is_ge())
+        };
+        let kept = living.clone().filter(|one| !is_replaced(one)).collect();
+        let values = whole_or_tied(&rest, kept).into_iter().map(value);
+        Json::from(values.max_by(|one, other| order(one, other)).cloned())
+    };
     let right = match kind {
         "g-counter" | "pn-counter" => count(&rest, &clears).into(),
         rights::KIND => rights::value(all),
-        "max" => values.max_by_key(|value| rank(value)).cloned().into(),
-        "min" => values.min_by_key(|value| rank(value)).cloned().into(),
-        "lww-register" => values.next_back().cloned().into(),
+        "max" => best(|one, other| rank(one).cmp(&rank(other))),
+        "min" => best(|one, other| rank(other).cmp(&rank(one))),
+        "lww-register" => best(|_, _| Ordering::Equal),
         "mv-register" => members("set", "set").into(),
         "g-set" | "or-set" => members("add", "remove").into(),
         "flag" => (!members("enable", "disable").is_empty()).into(),
         _ => return list::check(&rest, &clears, shown),
     };
     same(shown, &right)
+}
+
+/// Returns the writes of which every copy among `all` is kept. A write is gone once any of its copies is.
+fn whole<'o, 'a>(all: &All<'o, 'a>, kept: &All<'o, 'a>) -> Vec<&'o Operation<'a>> {
+    let is_whole = |one: &&Operation<'a>| {
+        let is_copy = |other: &&&Operation<'a>| {
+            other.nth == one.nth && one.copies.iter().any(|copy| std::ptr::eq(*copy, other.event))
+        };
+        let is_kept = |copy: &&Operation<'a>| kept.iter().any(|it| std::ptr::eq(*it, *copy));
+        one.copies.len() == 1 || all.iter().filter(is_copy).all(is_kept)
+    };
+    kept.iter().copied().filter(is_whole).collect()
+}
+
+/// Does the same for writes that replace each other. If retries in opposite orders leave none, all kept ones count.
+fn whole_or_tied<'o, 'a>(
+    all: &All<'o, 'a>,
+    kept: Vec<&'o Operation<'a>>,
+) -> Vec<&'o Operation<'a>> {
+    let whole = whole(all, &kept);
+    if whole.is_empty() && kept.len() > 1 { kept } else { whole }
 }
 
 /// Adds up the requests, each once, unless a clear held one of its events.
