@@ -96,6 +96,7 @@ pub(super) fn of_aggregate(error: AggregateError, waited: Duration) -> Status {
         )),
         AggregateError::NotCaughtUp { missing } => not_caught_up(message, &missing, waited),
         AggregateError::Building { .. }
+        | AggregateError::Trying { .. }
         | AggregateError::Behind { .. }
         | AggregateError::Abandoned
         | AggregateError::Closed => Status::unavailable(message),

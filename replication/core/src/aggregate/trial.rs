@@ -8,7 +8,6 @@ use super::ordered::Ordered;
 use super::tag::Origins;
 use super::work::Work;
 use super::{BadEvent, Input};
-use crate::context::Context;
 
 /// Number of losses after which a trial ends.
 const LOSSES_MAX: u64 = 10_000;
@@ -55,33 +54,38 @@ impl fmt::Display for Dropped {
 }
 
 /// Trial of a new definition against the one that counts.
-pub struct Trial<'a> {
-    definitions: [&'a Definition; 2],
+pub struct Trial {
+    definitions: [Definition; 2],
     ordered: HashMap<String, [Ordered; 2]>,
     origins: Origins,
     dropped: Dropped,
 }
 
-impl<'a> Trial<'a> {
+impl Trial {
     /// Begins a trial. Returns `None` if the definitions alone show that nothing can be dropped.
-    pub fn of(old: &'a Definition, new: &'a Definition) -> Option<Self> {
+    pub fn of(old: &Definition, new: &Definition) -> Option<Self> {
         let keeps_fields = old.fields.iter().all(|(name, kind)| new.fields.get(name) == Some(kind));
         let adds_statements = new.on.iter().any(|(event, statements)| {
             let known = old.on.get(event).into_iter().flatten();
             statements.iter().any(|new| known.clone().all(|old| old.text() != new.text()))
         });
         (!keeps_fields || adds_statements).then(|| Self {
-            definitions: [old, new],
+            definitions: [old.clone(), new.clone()],
             ordered: HashMap::new(),
             origins: Origins::default(),
             dropped: Dropped::default(),
         })
     }
 
+    /// Returns true if it compares these definitions.
+    pub fn is_of(&self, old: &Definition, new: &Definition) -> bool {
+        self.definitions.each_ref() == [old, new]
+    }
+
     /// Tries the next event of the category.
     pub fn take(&mut self, input: &Input<'_>) {
         let ordered = self.take_ordered(input);
-        let bad = match self.definitions.map(|definition| Work::of(definition, input)) {
+        let bad = match self.definitions.each_ref().map(|definition| Work::of(definition, input)) {
             [Ok(old), Ok(new)] => {
                 let lost = old.operations.into_iter().filter(|(nth, _)| new.skipped.contains(nth));
                 lost.for_each(|(_, lost)| {
@@ -102,14 +106,14 @@ impl<'a> Trial<'a> {
 
     /// Returns the problem of an event that is bad for the new ordered fields, and not for the old ones.
     fn take_ordered(&mut self, input: &Input<'_>) -> Option<BadEvent> {
-        let [old, new] = self.definitions;
+        let [old, new] = &self.definitions;
         let has_room = self.ordered.len() < ORDERED_STREAMS_MAX;
         if new.has_ordered() && has_room && !self.ordered.contains_key(input.stream) {
-            self.ordered.insert(input.stream.to_owned(), self.definitions.map(Ordered::new));
+            self.ordered.insert(input.stream.to_owned(), [old, new].map(Ordered::new));
         }
         let [before, after] = self.ordered.get_mut(input.stream)?;
         // A copy of a request is as good or bad as the first, so no record of it is needed.
-        let stable: &Context = input.held;
+        let stable = input.held;
         let counted = before.apply(old, input, stable, &mut self.origins).is_ok();
         after.apply(new, input, stable, &mut self.origins).err().filter(|_| counted)
     }
@@ -119,8 +123,8 @@ impl<'a> Trial<'a> {
         self.dropped.count() >= LOSSES_MAX
     }
 
-    /// Returns the result.
-    pub fn finish(self) -> Dropped {
-        self.dropped
+    /// Returns the result so far.
+    pub fn dropped(&self) -> &Dropped {
+        &self.dropped
     }
 }

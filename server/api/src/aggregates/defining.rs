@@ -31,9 +31,10 @@ impl Api {
         let pass = self.pass(request.extensions());
         let mut dropped = Dropped::default();
         for shard in shards.iter() {
-            let trial = shard.aggregates().dropped(Arc::clone(&known), next.clone(), &pass.account);
+            let trial = shard.aggregates().dropped(&known, next, &pass.account);
             dropped.add(trial.await.map_err(refused)?);
         }
+        shards.iter().for_each(|shard| shard.aggregates().end_trial());
         if dropped.count() == 0 {
             return Ok(());
         }

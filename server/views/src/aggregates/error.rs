@@ -26,6 +26,17 @@ pub enum AggregateError {
         /// Events in the log.
         of: u64,
     },
+    /// A new definition was not yet tried on all stored events.
+    #[error(
+        "the new version is still being tried on the stored events: {done} of {of} events of the log are \
+         done; declare it again to continue, or force it"
+    )]
+    Trying {
+        /// Events that were looked at.
+        done: u64,
+        /// Events in the log.
+        of: u64,
+    },
     /// At the deadline, this node did not hold everything that the session has seen.
     #[error("this node does not yet hold everything that the session has seen")]
     NotCaughtUp {

@@ -25,6 +25,7 @@ mod seen;
 mod settled;
 #[cfg(test)]
 mod tests;
+mod trying;
 mod walk;
 mod without;
 mod writing;
@@ -41,6 +42,7 @@ use anabranch_core::aggregate::Definition;
 use anabranch_core::event::category;
 use anabranch_core::{Context, ShardId};
 use anabranch_log::derived::states::States;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -53,6 +55,7 @@ use follow::Follower;
 use past::Past;
 use projection::Projection;
 use settled::NotShown;
+use trying::Trying;
 use without::Without;
 
 /// Events and bytes in one read for a fold.
@@ -87,6 +90,7 @@ pub struct SettledStatus {
 pub struct Aggregates<V> {
     view: Arc<V>,
     board: Arc<Board<Categories>>,
+    trying: Arc<Mutex<Option<Trying>>>,
 }
 
 impl<V: View> Aggregates<V> {
@@ -103,7 +107,7 @@ impl<V: View> Aggregates<V> {
         let board = Arc::new(Board::new());
         let applied = view.applied();
         let follower = Follower::open(Arc::clone(&view), shard, states, budget, Arc::clone(&board));
-        (Self { view, board }, run(follower, applied, stop))
+        (Self { view, board, trying: Arc::default() }, run(follower, applied, stop))
     }
 
     /// Returns the newest definition of the category that this node holds, even if it is not served yet.

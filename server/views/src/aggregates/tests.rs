@@ -100,7 +100,11 @@ impl Kept {
         while self.follower.pass().unwrap() == Pass::More {}
     }
     fn aggregates(&self) -> Aggregates<Site> {
-        Aggregates { view: Arc::clone(&self.site), board: Arc::clone(&self.board) }
+        Aggregates {
+            view: Arc::clone(&self.site),
+            board: Arc::clone(&self.board),
+            trying: Arc::default(),
+        }
     }
     fn value(&self, stream: &str) -> Json {
         let shown = self.board.serving()["file"]

@@ -1,22 +1,20 @@
-//! Questions that come before a write: where an index of a list is, and what a new definition would drop.
+//! Questions that come before a write: where an index of a list is, and if a definition is known.
 
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
 use anabranch_base::env::{Awaited, blocking};
 use anabranch_core::Context;
-use anabranch_core::aggregate::{Definition, Dropped, State, Trial};
+use anabranch_core::aggregate::{Definition, State};
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
-use anabranch_log::index::{Direction, Wanted};
 use tokio::time::Instant;
 
 use super::past::Past;
 use super::projection::Projection;
 use super::residence::Merged;
-use super::seen::{each, seen};
-use super::without::Without;
-use super::{AggregateError, Aggregates, READ_BYTES, READ_EVENTS, Residence, of_pass, referring};
+use super::seen::each;
+use super::{AggregateError, Aggregates, Residence, of_pass, referring};
 use crate::read::{View, revisions};
 
 impl<V: View> Aggregates<V> {
@@ -63,20 +61,6 @@ impl<V: View> Aggregates<V> {
         account.append_work(then).await
     }
 
-    /// Returns the operations and events of this node that count under `old`, and would not under `new`.
-    ///
-    /// # Errors
-    /// [`AggregateError::Store`].
-    pub async fn dropped(
-        &self,
-        old: Arc<Definition>,
-        new: Definition,
-        account: &Account,
-    ) -> Result<Dropped, AggregateError> {
-        let view = Arc::clone(&self.view);
-        account.long_work(move |awaited| dropped(&*view, &old, &new, awaited)).await
-    }
-
     /// Returns true if an event of this node declares this very definition. The one that applies may have further fields.
     ///
     /// # Errors
@@ -96,34 +80,4 @@ impl<V: View> Aggregates<V> {
         })
         .await
     }
-}
-
-fn dropped(
-    view: &impl View,
-    old: &Definition,
-    new: &Definition,
-    awaited: &Awaited,
-) -> Result<Dropped, AggregateError> {
-    let Some(mut trial) = Trial::of(old, new) else { return Ok(Dropped::default()) };
-    let end = view.region(|region| region.position());
-    let mut at = 0;
-    while at < end && !trial.is_over() {
-        if !awaited.still() {
-            return Err(AggregateError::Abandoned);
-        }
-        let candidate = view.store().next_candidate(at, &[Wanted::Category(&new.category)])?;
-        if candidate > at {
-            at = candidate;
-            continue;
-        }
-        let slices =
-            view.store().read_positions(at, Direction::Forward, READ_EVENTS, READ_BYTES)?;
-        at = slices.last().map_or(end, |last| last.positions().end);
-        for seen in slices.iter().flat_map(|slice| seen(slice, |of| of == new.category)) {
-            let deleted = Without::of(view, &seen.event.stream);
-            deleted.with_input(&seen, |input| trial.take(input));
-            deleted.check_folded()?;
-        }
-    }
-    Ok(trial.finish())
 }

@@ -110,7 +110,7 @@ impl Regions {
     fn dropped_by(&self, new: &Definition) -> Option<String> {
         let mut trial = Trial::of(&self.definition, new)?;
         self.events.iter().for_each(|one| trial.take(&one.input()));
-        Some(trial.finish().to_string())
+        Some(trial.dropped().to_string())
     }
 }
 

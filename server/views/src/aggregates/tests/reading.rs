@@ -96,7 +96,14 @@ async fn a_trial_looks_at_the_events_of_its_category_only() {
     let mut new = old.to_json();
     new["on"]["*"] = json!(["last = $.missing"]);
     let new = Definition::from_json(&new).unwrap();
-    let dropped = aggregates.dropped(old, new, &account()).await.unwrap();
+    let mut calls = 1;
+    let dropped = loop {
+        match aggregates.dropped(&old, &new, &account()).await {
+            Err(AggregateError::Trying { .. }) => calls += 1,
+            outcome => break outcome.unwrap(),
+        }
+    };
+    assert!(calls > 1, "each call continues the one before");
     let of_files = written.iter().flatten().filter(|(stream, ..)| stream.starts_with("file"));
     assert_eq!(dropped.count(), of_files.count() as u64);
 }
