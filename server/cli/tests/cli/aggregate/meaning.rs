@@ -11,9 +11,10 @@ use crate::link::Link;
 use crate::region::{Region, eventually, regions_down, two_linked_regions_down};
 
 /// Runs all cases at one cluster, also after one has failed.
-fn run_all<T>(cluster: &T, cases: &[fn(&T)]) {
-    let fails = |case: &&fn(&T)| catch_unwind(AssertUnwindSafe(|| case(cluster))).is_err();
-    assert_eq!(cases.iter().filter(fails).count(), 0, "cases have failed; see above");
+fn run_all<T>(cluster: &T, cases: &[impl Fn(&T)]) {
+    let failed =
+        cases.iter().filter(|case| catch_unwind(AssertUnwindSafe(|| case(cluster))).is_err());
+    assert_eq!(failed.count(), 0, "cases have failed; see above");
 }
 
 fn definition(category: &str, version: u32, fields: Value) -> Value {
@@ -76,18 +77,16 @@ impl<'a> Side<'a> {
 fn values_stay_right_in_one_region() {
     let (_dir, mut regions) = regions_down(["eu"]);
     let [http] = http::start(&mut regions, 1);
-    run_all(
-        &Side::new(&regions[0], http),
-        &[
-            a_retired_field_leaves_the_others_alone,
-            a_counter_keeps_its_value_or_its_type,
-            a_statement_that_old_events_fail_needs_force,
-            an_index_means_the_list_that_was_seen,
-            a_retry_of_a_list_operation_gets_its_first_result,
-            a_retry_by_the_rust_client_gets_its_first_result,
-            a_deletion_ends_a_bounded_counter,
-        ],
-    );
+    let cases: &[fn(&Side)] = &[
+        a_retired_field_leaves_the_others_alone,
+        a_counter_keeps_its_value_or_its_type,
+        a_statement_that_old_events_fail_needs_force,
+        an_index_means_the_list_that_was_seen,
+        a_retry_of_a_list_operation_gets_its_first_result,
+        a_retry_by_the_rust_client_gets_its_first_result,
+        a_deletion_ends_a_bounded_counter,
+    ];
+    run_all(&Side::new(&regions[0], http), cases);
 }
 
 fn a_retired_field_leaves_the_others_alone(eu: &Side) {
@@ -224,15 +223,13 @@ fn values_stay_right_across_a_partition() {
     let (_dir, mut regions, link) = two_linked_regions_down();
     let [eu, us] = http::start(&mut regions, 1);
     let sides = [Side::new(&regions[0], eu), Side::new(&regions[1], us)];
-    run_all(
-        &Two { sides, link },
-        &[
-            concurrent_versions_keep_all_operations,
-            a_retry_in_another_region_earns_once,
-            runs_of_insertions_stay_together,
-            a_definition_chooses_whether_losers_count,
-        ],
-    );
+    let cases: &[fn(&Two)] = &[
+        concurrent_versions_keep_all_operations,
+        a_retry_in_another_region_earns_once,
+        runs_of_insertions_stay_together,
+        a_definition_chooses_whether_losers_count,
+    ];
+    run_all(&Two { sides, link }, cases);
 }
 
 fn concurrent_versions_keep_all_operations(two: &Two) {
