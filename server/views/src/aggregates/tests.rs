@@ -337,7 +337,7 @@ fn a_definition_that_is_declared_again_keeps_its_aggregates() {
         }
         // Declared once more, after another definition that is not served yet.
         let events = vec![
-            definition(1, json!({ "other": "max" }), json!({})),
+            definition(1, json!({ "lines": "max" }), json!({})),
             files(1),
             change("file-new", 1, 0, "x"),
             files(1),

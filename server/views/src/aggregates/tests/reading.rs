@@ -18,6 +18,7 @@ fn operations(operations: Json) -> Event {
 #[tokio::test]
 async fn losers_are_left_out_under_every_later_policy_and_resolution() {
     let sites = sites();
+    sites[0].finalize();
     let seat = json!({ "category": "file", "version": 1, "losers": "ignore", "format": 4,
                        "fields": { "by": "or-set" }, "on": { "Taken": ["by add $.by"] } });
     let taken = |by: &str| vec![vec![json_event("file-a", "Taken", &json!({ "by": by }))]];
