@@ -102,7 +102,7 @@ fn a_retired_field_leaves_the_others_alone(eu: &Side) {
     assert!(listed.contains("skipped operations on fields that this version lacks: 2"), "{listed}");
 
     let empty = definition("shelf", 3, json!({ "other": "flag" })).to_string();
-    eu.http.post("definitions", &empty).refuses(400, "on_hand");
+    eu.http.post("definitions", &empty).refuses(409, "on_hand");
     eu.http.post("definitions?force=true", &empty).json(200);
 }
 
