@@ -1,12 +1,14 @@
 //! `anabranch import`.
 
 mod aggregates;
+mod counters;
 mod difference;
 mod earlier;
 mod foresee;
 mod gone;
 mod identity;
 mod links;
+mod losers;
 mod order;
 mod originals;
 mod own;
@@ -27,7 +29,7 @@ use crate::screen::Progress;
 use anabranch_client::{AppendError, Client, ProducerId};
 use anabranch_core::event::category;
 use anabranch_core::happened::TIME_KEY;
-use anabranch_core::{Event, RegionName};
+use anabranch_core::{Event, RegionName, rights};
 use anabranch_proto::convert::shard_count;
 use anabranch_server::env::{OsSeeds, Seeds};
 use anabranch_server::gateway::Append;
@@ -40,10 +42,11 @@ use super::connect::Connect;
 use super::print::clean;
 use super::residency::rules::Rules;
 use super::{Exit, kurrentdb};
+use counters::Balances;
 use earlier::Earlier;
 use links::Links;
-pub(super) use own::carry;
 use own::{Fate, Own};
+pub(super) use own::{carry, names_places};
 use repeats::Repeats;
 use replay::{Checked, Step};
 use send::{Batch, Sender};
@@ -344,15 +347,30 @@ async fn append_events(
     let mut unsure = BTreeSet::new();
     let mut retries = 0;
     let mut conflicts = 0;
+    let mut ended = 0;
+    let mut balances = Balances::default();
     while let Some(mut step) = replay.step()? {
         let fate = Fate::of(&step.entry);
         earlier.recall(&mut step);
+        let void = own.void(&step.entry);
+        if void.is_all() {
+            ended += u64::from(args.appends(&step.entry));
+            continue;
+        }
         let is_excluded = own.is_excluded(&step.entry);
         let is_left_out = is_excluded || earlier.is_left_out(&step.entry);
         let may_differ = !is_left_out
             && (own::carry(&mut step.entry) || step.is_concurrent || step.entry.is_forgotten());
+        let has_aggregate = own.definition(category(&step.entry.stream)).is_some();
+        void.remove_from(&mut step.entry);
+        if has_aggregate && step.entry.kind == rights::EVENT_TYPE {
+            if step.is_retry {
+                balances.leave_out(&step.entry);
+            } else {
+                balances.carry(&mut step.entry);
+            }
+        }
         let entry = &step.entry;
-        let has_aggregate = own.definition(category(&entry.stream)).is_some();
         if may_differ && has_aggregate && entry.source.is_some() && args.region.is_none() {
             unsure.insert(entry.stream.clone());
         }
@@ -386,6 +404,14 @@ async fn append_events(
     }
     sender.send(batch, replay.line_done()).await?;
     drop(progress);
+    sender.remarks.count(
+        ended,
+        "changes of bounded counters are left out, because their streams were deleted",
+    );
+    sender.remarks.count(
+        balances.lowered,
+        "changes of bounded counters have lower amounts here, because regions have spent an increment that was written twice",
+    );
     sender.remarks.count(retries, "events were written by two regions, and are here once");
     sender.remarks.count(
         conflicts,

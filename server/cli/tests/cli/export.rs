@@ -1,5 +1,7 @@
 //! Tests of exports, and of their import into another installation.
 
+mod aggregates;
+
 use std::path::Path;
 
 use anabranch_client::{Client, Filter, Operation, ProducerId, event};

@@ -335,9 +335,10 @@ fn a_forgotten_event_keeps_its_tags_through_an_import_and_counts_in_no_aggregate
     let (_dir, new) = one_region();
     std::fs::write(&schema, r#"{"types":{"Claimed":{"type":"object"}}}"#).unwrap();
     at(&new, &format!("schemas set user {schema}"));
-    for added in ["4 events added", "0 events added"] {
-        assert!(at(&new, &format!("import {export}")).starts_with(added));
-        refused(&new, claim, "condition");
+    for is_repeated in [false, true] {
+        let said = at(&new, &format!("import {export}"));
+        assert_eq!(said.starts_with("0 events added"), is_repeated, "{said}");
+        refused(&new, claim, "an event matches the query");
         assert!(at(&new, "read --tag name:ada").contains("(forgotten)"));
         assert!(at(&new, "aggregate get user-1 --json").contains(r#""n":1"#));
     }

@@ -13,10 +13,12 @@ use anabranch_core::aggregate::{self, Definition, Input, Kind, Ordered, Origins,
 use anabranch_core::event::category;
 use anabranch_core::happened::Happened;
 use anabranch_core::json::Map;
-use anabranch_core::{Context, rights, subject};
+use anabranch_core::{Context, Dot, retention, rights, subject};
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
+use super::counters::is_marked;
+use super::losers::Contest;
 use super::own::{Fate, Own};
 use super::replay::{Checked, Step};
 use super::{Remarks, TIMEOUT, difference};
@@ -46,6 +48,10 @@ enum Unequal {
     Confined,
     #[error("no operation gives field {0} its old value")]
     Field(String),
+    #[error(
+        "field {0} was oversold by {1}; it is 0 here, and later increments do not pay that back"
+    )]
+    Oversold(String, String),
     #[error("the node makes no progress with its definition; run the import again")]
     NotBuilt,
     #[error(
@@ -81,19 +87,22 @@ pub async fn correct(
     let mut corrected = 0;
     while folds.peek().is_some() {
         let mut folds: BTreeMap<_, _> = folds.by_ref().take(FOLDS_MAX).collect();
+        find_losers(file, own, &mut folds, remarks)?;
         let mut replay = file.replay()?;
         let mut origins = Origins::default();
         while let Some(step) = replay.step()? {
             if let Some(fold) = folds.get_mut(step.entry.stream.as_str()) {
-                fold.take(&step, replay.stable(), &mut origins);
+                fold.take(&step, own, replay.stable(), &mut origins);
             }
         }
         let here = &client.status().await.map_err(explain)?.region;
         let results = stream::iter(folds).map(|(stream, fold)| async move {
-            (stream, fold.correct(client, stream, own, here).await)
+            let result = fold.correct(client, stream, own, here).await;
+            (stream, result, fold.oversold())
         });
         let mut results = results.buffered(AT_ONCE);
-        while let Some((stream, result)) = results.next().await {
+        while let Some((stream, result, oversold)) = results.next().await {
+            oversold.iter().for_each(|why| tell(remarks, stream, why));
             match result {
                 Ok(is_corrected) => corrected += u64::from(is_corrected),
                 Err(Unequal::Read(error)) if error.is_unreachable() => return Err(explain(error)),
@@ -105,6 +114,52 @@ pub async fn correct(
         corrected,
         "aggregates got a correction, which gives them their old values and rights",
     );
+    Ok(())
+}
+
+/// Tells each fold the events that it must leave out, because they had lost a conflict.
+fn find_losers(
+    file: &Checked,
+    own: &Own,
+    folds: &mut BTreeMap<&str, Fold<'_>>,
+    remarks: &Remarks,
+) -> anyhow::Result<()> {
+    let judged = |stream: &&str| own.policy_for_losers(category(stream)).is_some();
+    let mut contests: BTreeMap<_, _> =
+        folds.keys().copied().filter(judged).map(|stream| (stream, Contest::default())).collect();
+    if contests.is_empty() {
+        return Ok(());
+    }
+    let mut in_doubt = BTreeSet::new();
+    for entry in file.open() {
+        let entry = entry?;
+        let Some((contest, source)) =
+            contests.get_mut(entry.stream.as_str()).zip(entry.source.as_ref())
+        else {
+            continue;
+        };
+        contest.take(&entry);
+        let is_beside = |(marker, held): (&Dot, &Context)| {
+            *marker != source.dot
+                && !held.covers_dot(&source.dot)
+                && !source.held().covers_dot(marker)
+        };
+        if own.markers.of(&entry.stream).any(is_beside) {
+            in_doubt.insert(entry.stream);
+        }
+    }
+    for stream in in_doubt {
+        remarks.note(&format!(
+            "check aggregate {stream}: its events may have lost against deleted ones, which the file lacks"
+        ));
+    }
+    for (stream, fold) in folds {
+        if let Some((contest, policy)) =
+            contests.get(stream).zip(own.policy_for_losers(category(stream)))
+        {
+            fold.losers = contest.losers(policy);
+        }
+    }
     Ok(())
 }
 
@@ -160,6 +215,7 @@ struct Fold<'a> {
     ordered: Ordered,
     ids: Ids,
     has_subjects: bool,
+    losers: BTreeSet<Dot>,
 }
 
 impl<'a> Fold<'a> {
@@ -170,18 +226,21 @@ impl<'a> Fold<'a> {
             ordered: Ordered::new(definition),
             ids: Ids::default(),
             has_subjects: false,
+            losers: BTreeSet::new(),
         }
     }
 
-    fn take(&mut self, step: &Step, stable: &Context, origins: &mut Origins) {
+    fn take(&mut self, step: &Step, own: &Own, stable: &Context, origins: &mut Origins) {
         let entry = &step.entry;
-        let Some(source) = entry.source.as_ref().filter(|_| Fate::of(entry) == Fate::Appended)
+        let is_marker = retention::is_marker(&entry.kind);
+        let Some(source) =
+            entry.source.as_ref().filter(|_| is_marker || Fate::of(entry) == Fate::Appended)
         else {
             return;
         };
         self.has_subjects |= entry.metadata.contains_key(subject::SUBJECT);
         let input = Input {
-            is_marked: false,
+            is_marked: is_marked(entry),
             dot: &source.dot,
             stamp: source.stamp,
             held: &source.held(),
@@ -191,14 +250,31 @@ impl<'a> Fold<'a> {
             payload: &entry.payload,
             happened: Happened { unix_ms: Some(entry.unix_ms), region: Some(&entry.region) },
         };
-        if !entry.is_forgotten() {
+        let void = own.void(entry);
+        if is_marker || void.others {
+            self.merged.apply_deleted(self.definition, &input, stable);
+        } else if !entry.is_forgotten() && !self.losers.contains(&source.dot) {
             // A bad event had no effect in the old installation either.
             let _ = self.merged.apply(self.definition, &input, stable, origins);
             let _ = self.ordered.apply(self.definition, &input, stable, origins);
         }
-        if !step.is_retry {
+        if !step.is_retry && !is_marker && !void.is_all() {
             self.ids.add(step.id, &entry.metadata);
         }
+    }
+
+    /// Returns the debts of the old counters. No operation can make one.
+    fn oversold(&self) -> Vec<Unequal> {
+        if !self.definition.has_bounded_counter() {
+            return Vec::new();
+        }
+        let value = self.merged.value(self.definition);
+        let counters =
+            self.definition.fields.iter().filter(|(_, kind)| **kind == Kind::BoundedCounter);
+        let debt = |(name, _): (&String, _)| {
+            Some(Unequal::Oversold(name.clone(), value.get(name)?.get("oversold")?.to_string()))
+        };
+        counters.filter_map(debt).collect()
     }
 
     /// Returns the old value, with the rights in the regions of this installation.

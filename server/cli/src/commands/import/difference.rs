@@ -32,7 +32,7 @@ pub fn fields<'a>(definition: &'a Definition, old: &Map, now: &Map) -> Vec<Field
 fn without_ids(kind: &Kind, value: &Json) -> Json {
     match kind {
         Kind::List => members(value).map(|element| element["value"].clone()).collect(),
-        Kind::Map(inner) => {
+        Kind::Map(inner, _) => {
             Json::object(entries(value).map(|(key, value)| (key, without_ids(inner, value))))
         }
         _ => value.clone(),
@@ -78,7 +78,7 @@ impl Field<'_> {
     }
 
     fn payloads(&self) -> Vec<Operations> {
-        if let Kind::Map(inner) = self.kind {
+        if let Kind::Map(inner, _) = self.kind {
             let keys: BTreeSet<_> =
                 entries(&self.old).chain(entries(&self.now)).map(|(key, _)| key).collect();
             let keys = keys.into_iter().filter(|key| self.old.get(key) != self.now.get(key));
@@ -129,7 +129,7 @@ fn actions(kind: &Kind, old: &Json, now: &Json) -> Vec<Action> {
         Kind::List if members(old).count() < OPERATIONS => anew(members(old).collect(), |value| {
             Action::Insert { after: None, before: None, value }
         }),
-        Kind::List | Kind::BoundedCounter | Kind::Map(_) | Kind::Ordered(_) => Vec::new(),
+        Kind::List | Kind::BoundedCounter | Kind::Map(..) | Kind::Ordered(_) => Vec::new(),
     };
     actions.retain(|action| kind.admits(action));
     actions

@@ -57,6 +57,7 @@ pub async fn check(
         } else if !is_stored
             && args.appends(&entry)
             && !own.is_excluded(&entry)
+            && !own.void(&entry).is_all()
             && !earlier.is_left_out(&entry)
             // Earlier releases have dropped these.
             && !entry.is_forgotten()

@@ -11,16 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::Entry;
 use anabranch_client::{Classes, Client, Expect, HandOver, HomeError};
-use anabranch_core::aggregate::{self, Action, Definition, Operations};
+use anabranch_core::aggregate::{self, Action, Catalog, Definition, Operations};
 use anabranch_core::class::{Change, Homes};
+use anabranch_core::conflict::{Declaration, Policy};
 use anabranch_core::declared::{Declarations, Declare};
 use anabranch_core::event::category;
+use anabranch_core::json::Json;
 use anabranch_core::shard::is_of_rules;
 use anabranch_core::system::SystemStream;
 use anabranch_core::{
     Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, retention, rights,
 };
 
+use super::counters::{Markers, Void, is_marked};
 use super::{Remarks, TIMEOUT};
 use crate::commands::WrongUsage;
 
@@ -88,7 +91,10 @@ pub struct Own {
     /// Regions that take over the homes and rights of old ones.
     regions: BTreeMap<String, RegionName>,
     homes: Homes,
-    definitions: Declarations<Definition>,
+    definitions: Catalog,
+    policies: Declarations<Declaration>,
+    /// Markers in categories with aggregates.
+    pub markers: Markers,
     /// Newest schema in each stream of schemas.
     schemas: BTreeMap<String, Entry>,
     /// Lines with [`Fate::Partitions`].
@@ -103,8 +109,8 @@ pub struct Own {
     rules: u64,
     /// Streams that were closed.
     tombstones: BTreeSet<String>,
-    /// Number of deletions from lists in lines without a source. Their elements have other ids here.
-    deletions: usize,
+    /// Number of operations on elements of lists in lines without a source. The elements have other ids here.
+    edits: usize,
 }
 
 impl Own {
@@ -122,6 +128,11 @@ impl Own {
     /// Notes the next event of the file. A setting that had no effect then has no effect now.
     pub fn note(&mut self, entry: &Entry) {
         let Entry { stream, kind, payload, .. } = entry;
+        if retention::is_marker(kind)
+            && (is_marked(entry) || self.definition(category(stream)).is_some())
+        {
+            self.markers.note(entry);
+        }
         match Fate::of(entry) {
             Fate::Home => {
                 if let Ok(change) = Change::read(stream, kind, payload)
@@ -144,9 +155,16 @@ impl Own {
                     let _ = self.definitions.take(by, stamp, stream, kind, payload);
                 }
             }
+            Fate::Appended if kind == Declaration::EVENT_TYPE => {
+                if let Some((stamp, by)) = written(entry) {
+                    let _ = self.policies.take(by, stamp, stream, kind, payload);
+                }
+            }
             Fate::Appended if entry.source.is_none() => {
-                self.deletions +=
-                    actions(entry).filter(|one| matches!(one, Action::Delete(_))).count();
+                let edits = |one: &Action| {
+                    matches!(one, Action::Delete(_) | Action::Move { .. } | Action::Update { .. })
+                };
+                self.edits += actions(entry).filter(edits).count();
             }
             Fate::Appended | Fate::Residency | Fate::Dropped => {}
         }
@@ -158,7 +176,19 @@ impl Own {
     }
 
     pub fn definition(&self, category: &str) -> Option<&Definition> {
-        self.definitions.of(category).map(|declared| &*declared.declaration)
+        self.definitions.of(category).map(|definition| &**definition)
+    }
+
+    /// Returns the conflict policy of a category, if its aggregates leave out events that lose by it.
+    pub fn policy_for_losers(&self, category: &str) -> Option<&Policy> {
+        self.definition(category).filter(|definition| definition.ignores_losers())?;
+        let policy = &self.policies.of(category)?.declaration.policy;
+        (*policy != Policy::KeepAll).then_some(policy)
+    }
+
+    /// Returns the parts of an event that deletions have made void.
+    pub fn void(&self, entry: &Entry) -> Void {
+        self.markers.void(entry, self.definition(category(&entry.stream)))
     }
 
     /// Returns true if a line is left to the holders of its category.
@@ -184,11 +214,11 @@ impl Own {
                 remarks.lose(&format!("the tombstone of {stream}: {error}"));
             }
         }
-        if self.deletions > 0 {
-            let deletions = self.deletions;
+        if self.edits > 0 {
+            let edits = self.edits;
             remarks.lose(&format!(
-                "{deletions} deletions from lists: their lines have no source, so the deleted \
-                 elements are back"
+                "{edits} deletions, moves or updates in lists: their lines have no source, so the \
+                 elements are as they were inserted"
             ));
         }
         for (category, declared) in self.homes.categories() {
@@ -277,7 +307,8 @@ pub fn written(entry: &Entry) -> Option<(Stamp, Dot)> {
     Some((Stamp::from_unix_ms(entry.unix_ms), Dot { origin, seq: Seq(entry.line) }))
 }
 
-fn operations(entry: &Entry) -> Option<Operations> {
+/// Returns the operations of an event that has some.
+pub fn operations(entry: &Entry) -> Option<Operations> {
     let has_some = [aggregate::EVENT_TYPE, rights::EVENT_TYPE].contains(&entry.kind.as_str());
     has_some.then(|| Operations::from_json(&entry.payload).ok())?
 }
@@ -286,27 +317,60 @@ fn actions(entry: &Entry) -> impl Iterator<Item = Action> {
     operations(entry).unwrap_or_default().operations.into_iter().map(|operation| operation.action)
 }
 
-/// Returns the id for an event that inserts into a list. Elements are named after the identity of their event,
+/// Returns the id for an event that inserts or moves in a list. Elements and places are named after the identity of their event,
 /// which is its id here. So they keep their names, and later operations find them.
 pub fn id_for_lists(entry: &Entry) -> Option<EventId> {
     let identity = entry.source.as_ref()?.identity;
-    actions(entry).any(|action| matches!(action, Action::Insert { .. })).then_some(identity)
+    names_places(entry).then_some(identity)
+}
+
+/// Returns true if an event makes places in a list, which are named after its identity.
+pub fn names_places(entry: &Entry) -> bool {
+    actions(entry).any(|action| matches!(action, Action::Insert { .. } | Action::Move { .. }))
+}
+
+/// Changes the operations of an event, if it has some. Returns true if they differ now.
+pub fn rewrite(entry: &mut Entry, change: impl FnOnce(&mut Operations)) -> bool {
+    let Some(old) = operations(entry) else { return false };
+    let mut new = old.clone();
+    change(&mut new);
+    if new != old {
+        entry.payload = new.to_json().into();
+    }
+    new != old
+}
+
+/// Returns a hash that the copies of one request share. Each region has found its own places in lists, and
+/// divided rights in its own way.
+pub fn request(entry: &Entry) -> blake3::Hash {
+    let Some(mut sent) = operations(entry) else {
+        return super::content(&entry.kind, &entry.payload);
+    };
+    sent.operations.retain(|one| !matches!(one.action, Action::Pass { .. }));
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(entry.kind.as_bytes()).update(&[is_marked(entry).into()]);
+    for operation in sent.to_members()["do"].as_array().into_iter().flatten() {
+        let members = operation.as_object().into_iter().flatten();
+        let asked =
+            members.filter(|(name, _)| !["after", "before", "element"].contains(&name.as_str()));
+        let asked = Json::object(asked.map(|(name, value)| (name.as_str(), value.clone())));
+        hasher.update(asked.to_string().as_bytes());
+    }
+    hasher.finalize()
 }
 
 /// Gives the event the form in which it is appended here. Returns true if it may have another effect here.
 pub fn carry(entry: &mut Entry) -> bool {
-    let Some(old) = operations(entry) else { return false };
-    let mut new = Operations { observed: None, ..old.clone() };
-    for operation in &mut new.operations {
-        if matches!(operation.action, Action::Pass { .. } | Action::Inherit { .. }) {
-            // The event keeps its place in the stream, but adds nothing.
-            operation.action = Action::Earn(0);
+    let is_changed = rewrite(entry, |sent| {
+        sent.observed = None;
+        for operation in &mut sent.operations {
+            if matches!(operation.action, Action::Pass { .. } | Action::Inherit { .. }) {
+                // The event keeps its place in the stream, but adds nothing.
+                operation.action = Action::Earn(0);
+            }
         }
-    }
-    if new != old {
-        entry.payload = new.to_json().into();
-    }
-    new != old || entry.kind == rights::EVENT_TYPE
+    });
+    is_changed || entry.kind == rights::EVENT_TYPE
 }
 
 #[cfg(test)]
@@ -342,10 +406,10 @@ mod tests {
         let here = r#"{"do":[{"do":"remove","field":"tags","value":"x"}]}"#;
         assert_eq!(carried(&mut own, "$operations", removed), here);
         assert_eq!(carried(&mut own, "Passed", passed), passed, "somebody's own event");
-        assert_eq!(own.deletions, 0);
+        assert_eq!(own.edits, 0);
         let deleted = r#"{"do":[{"field":"notes","do":"delete","element":"0@a.1"}]}"#;
         carried(&mut own, "$operations", deleted);
-        assert_eq!(own.deletions, 1);
+        assert_eq!(own.edits, 1);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use anabranch_core::{Context, Dot, EventId, Origin, Seq, rights};
 
+use super::counters::is_marked;
 use super::identity::Ids;
 use super::own;
 use crate::history::{Entry, HistoryError, HistoryFile};
@@ -177,14 +178,15 @@ impl Replay {
         step.is_concurrent = before.is_some_and(|before| {
             before.origin.shard == source.dot.origin.shard && !held.covers_dot(&before)
         });
-        let content = super::content(kind, &step.entry.payload);
+        let content = own::request(&step.entry);
         let twin =
             self.recent.insert((stream.clone(), source.identity), (source.dot.clone(), content));
         if let Some((dot, other)) = twin
             && !held.covers_dot(&dot)
         {
-            // Each region has spent rights of its own, so both of such events count.
-            step.is_retry = other == content && kind != rights::EVENT_TYPE;
+            // Before format 4, both copies have changed rights.
+            step.is_retry =
+                other == content && (kind != rights::EVENT_TYPE || is_marked(&step.entry));
             // One region accepts an id only once in a stream.
             step.id = EventId::of_dot(&source.dot);
         }
