@@ -9,7 +9,8 @@ use anabranch_proto::convert::required;
 use anyhow::{Result, ensure};
 
 use super::say;
-use crate::commands::import::carry;
+use crate::commands::import::{carry, names_places};
+use crate::commands::print::clean;
 use crate::history::Entry;
 
 /// Number of events that are compared first. It grows by this factor until both regions have one of them.
@@ -78,7 +79,24 @@ impl Forks {
         lost.own_id = Some(id);
         if let Some(source) = lost.source.as_mut().filter(|source| source.identity == taken) {
             source.identity = id;
+            if names_places(&entry_of(lost)) {
+                eprintln!(
+                    "warning: {} had neither id nor retry key, so its elements get other ids. Check the lists of {}: \
+                     later operations of that branch miss these elements",
+                    lost.dot,
+                    clean(&lost.stream)
+                );
+            }
         }
+    }
+
+    /// Returns true if the writer of a lost event held an event of the member.
+    pub(super) fn has_held(&self, lost: &Event, dot: &Dot) -> bool {
+        let is_common = self.0.get(&dot.origin).is_none_or(|common| dot.seq <= *common);
+        let is_earlier = dot.origin == lost.dot.origin && dot.seq < lost.dot.seq;
+        is_common
+            && (is_earlier
+                || lost.source.as_ref().is_some_and(|source| source.context.covers_dot(dot)))
     }
 
     /// Returns true for operations on an aggregate that are to be joined, and adapts them as an import does. They may
@@ -87,12 +105,22 @@ impl Forks {
         if self.0.is_empty() || !has_operations(lost) {
             return false;
         }
-        let mut entry =
-            Entry { kind: lost.kind.clone(), payload: lost.payload.clone(), ..Entry::default() };
+        let mut entry = entry_of(lost);
         carry(&mut entry);
         lost.payload = entry.payload;
         true
     }
+}
+
+fn entry_of(event: &Event) -> Entry {
+    Entry { kind: event.kind.clone(), payload: event.payload.clone(), ..Entry::default() }
+}
+
+/// Returns the id for the copy of a lost event. Elements of lists are named after its identity, so it must keep that.
+pub(super) fn id_of_copy(lost: &Event) -> EventId {
+    let source =
+        lost.source.as_ref().filter(|_| has_operations(lost) && names_places(&entry_of(lost)));
+    source.map_or_else(|| lost.id(), |source| source.identity)
 }
 
 /// Returns true for an event with operations on an aggregate.

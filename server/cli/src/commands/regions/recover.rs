@@ -186,6 +186,8 @@ impl Recovery<'_> {
             "left out: its subject is forgotten"
         } else if let Some(reason) = self.known.objection(self.member, event).await? {
             reason
+        } else if !self.known.ends(event).iter().all(|end| self.forks.has_held(event, end)) {
+            "left out: its counter was deleted in the meantime"
         } else {
             return Ok(barred(event, holders.as_ref(), &self.rules, self.region));
         };

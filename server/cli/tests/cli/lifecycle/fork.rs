@@ -153,6 +153,44 @@ fn a_branch_that_only_the_forked_region_has_is_joined_with_its_aggregates() {
     assert_eq!((0..5).take_while(|_| spends_a_voucher(&us)).count(), 3);
 }
 
+#[tokio::test]
+async fn a_joined_branch_keeps_the_elements_of_its_lists_and_revives_no_counter() {
+    let (_dir, [mut asia, mut eu, mut us]) = before_the_fork();
+    let operate = |region: &Region, stream, operation| {
+        done(["aggregate", "do", stream, operation, "--endpoint", &region.endpoint])
+    };
+    eu.start();
+    (0..3).for_each(|_| pay(&eu, 3));
+    at(&us, "delete voucher-1");
+    let definition = r#"{"category":"todo","version":1,"fields":{"l":"list"}}"#;
+    crate::groups::client("us", &us).define(definition).await.unwrap();
+    roll_back(&mut eu);
+    asia.stop();
+    us.stop();
+    eu.start();
+    crate::groups::client("eu", &eu).define(definition).await.unwrap();
+    operate(&eu, "voucher-1", "free += 1");
+    for operation in
+        ["l insert 1", "l insert 2", "l move at 1 to 0", "l insert 3 at 1", "l update 4 at 2"]
+    {
+        operate(&eu, "todo-1", operation);
+    }
+    let list = async |region: &Region| {
+        crate::groups::client("any", region).aggregate("todo-1").get().await.unwrap().value
+    };
+    let written = list(&eu).await;
+    spawn(&mut asia);
+    spawn(&mut us);
+    [&eu, &us].into_iter().for_each(shows_the_fork);
+
+    eu.stop();
+    eventually("eu is silent", || try_at(&us, "regions seal eu --take-rights").is_ok());
+    spawn(&mut eu);
+    recover_twice(&us, &eu);
+    assert_eq!(list(&us).await, written);
+    assert!(!spends_a_voucher(&us));
+}
+
 fn recover_twice(member: &Region, sealed: &Region) {
     eventually("the sealed region has a leader", || {
         try_at(member, &format!("regions recover --dry-run --from {}", sealed.endpoint)).is_ok()

@@ -9,7 +9,7 @@ use anabranch_core::kafka::RECORD;
 use anabranch_server::kafka::recovery::keep_time;
 use anyhow::{Context as _, Result, bail};
 
-use super::super::branches::has_operations;
+use super::super::branches::{has_operations, id_of_copy};
 use super::known::Known;
 
 pub(super) const APPENDED: &str = "appended";
@@ -100,6 +100,6 @@ fn copy_of(lost: &Event) -> NewEvent {
             metadata.insert(key.to_owned(), value);
         }
     }
-    let new = event(&lost.kind).id(lost.id()).payload(lost.payload.clone());
+    let new = event(&lost.kind).id(id_of_copy(lost)).payload(lost.payload.clone());
     metadata.into_iter().fold(new, |new, (key, value)| new.metadata(key, value))
 }

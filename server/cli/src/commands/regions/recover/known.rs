@@ -7,6 +7,7 @@ use anabranch_core::event::category;
 use anabranch_core::happened::RECOVERED_KEY;
 use anabranch_core::kafka::kind::adds_partition;
 use anabranch_core::retention::is_marker;
+use anabranch_core::rights;
 use anabranch_core::sequencer::Expected;
 use anabranch_server::kafka::recovery::{Key, key_of};
 use anyhow::Result;
@@ -33,6 +34,8 @@ struct Stream {
     written: Context,
     /// Stamp of its last deletion.
     deleted: Stamp,
+    /// Deletions that have ended its bounded counters.
+    ends: Vec<Dot>,
     /// Last record of each key, with the lost event that it stands for. Only compacted topics have them.
     newest: BTreeMap<Key, (Dot, Option<String>)>,
 }
@@ -68,6 +71,12 @@ impl Known {
         } else {
             known.has_newer_value(lost).then_some("left out: its key has a newer value")
         })
+    }
+
+    /// Returns the deletions that a lost change of rights must have seen, or it belongs to a counter that has ended.
+    pub(super) fn ends(&self, lost: &Event) -> &[Dot] {
+        let known = self.streams.get(&lost.stream).filter(|_| lost.kind == rights::EVENT_TYPE);
+        known.map_or(&[], |known| &known.ends)
     }
 
     /// Returns the expectation that the last answer about an event depends on, if there is one.
@@ -120,6 +129,9 @@ impl Stream {
             }
             if is_marker(&event.kind) {
                 self.deleted = event.stamp.max(self.deleted);
+            }
+            if is_marker(&event.kind) && event.metadata.contains_key(rights::MARK) {
+                self.ends.push(event.dot.clone());
             }
             if let Some(key) = key_of(&event.kind, &event.metadata).filter(|_| compacts) {
                 self.newest.insert(key, (event.dot, event.metadata.remove(RECOVERED_KEY)));
