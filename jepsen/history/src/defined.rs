@@ -92,7 +92,12 @@ impl Declared {
             }
             let category = self.category;
             let version = self.version;
-            return json!({ "category": category, "version": version, "fields": fields });
+            let mut json = json!({ "category": category, "version": version, "fields": fields });
+            if category == BOARD {
+                // A stored definition names the format that it needs, here for a map in which removal wins.
+                json["format"] = 4.into();
+            }
+            return json;
         }
         let mut fields = json!({
             "events": "g-counter", "regions": "or-set", "last": "lww-register", "latest": "max",
@@ -215,6 +220,7 @@ fn turns<'a>(events: impl Iterator<Item = &'a Seen>) -> (Json, Json) {
 #[cfg(test)]
 mod tests {
     use anabranch_core::aggregate::Definition;
+    use anabranch_core::declared::Declare;
 
     use super::*;
 
@@ -223,7 +229,9 @@ mod tests {
         let writer = Class::Definer.writer(2, 0);
         for op in 1..=CATEGORIES.len() as u32 * VERSIONS {
             let declared = Declared::of(writer, op).unwrap();
-            let definition = Definition::from_json(&declared.definition()).unwrap();
+            let payload = declared.definition().to_string();
+            let definition =
+                Definition::read(&declared.stream(), KIND, payload.as_bytes()).unwrap();
             assert_eq!(
                 (&*definition.category, definition.version),
                 (declared.category, declared.version)

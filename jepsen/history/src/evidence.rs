@@ -42,6 +42,10 @@ pub struct Seen {
     pub mark: Option<Mark>,
     /// True if the type and the payload are the ones that belong to this id and mark.
     pub intact: bool,
+    /// True if the store has marked the event as one that changes rights by the rules of format 4. A new
+    /// cluster takes a moment to reach that format.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_marked: bool,
     /// Message to the store itself, if the event is one that the store reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub says: Option<Said>,
@@ -52,11 +56,13 @@ impl From<Event> for Seen {
         let mark = event.metadata.get(content::MARK).and_then(|text| Mark::parse(text));
         let id = shape::name(event.id(), &event.metadata);
         let says = Said::of(id, &event.kind, &event.payload);
+        let is_marked =
+            event.kind == rights::EVENT_TYPE && event.metadata.contains_key(rights::MARK);
         let intact = mark.is_some_and(|mark| {
             let content =
                 event.kind == shape::kind(id) && event.payload == content::payload(id, mark.size);
             let mut metadata = shape::metadata(id, &mark);
-            if event.kind == rights::EVENT_TYPE {
+            if is_marked {
                 metadata.insert(rights::MARK.to_owned(), String::new());
             }
             (content || says.is_some()) && event.metadata == metadata
@@ -68,7 +74,7 @@ impl From<Event> for Seen {
         let Event { dot, stream, kind, revision, stamp, .. } = event;
         // Filters see the original type.
         let kind = placeholder.map_or(kind, |placeholder| placeholder.kind);
-        Self { dot, id, stream, kind, revision, stamp, place, mark, intact, says }
+        Self { dot, id, stream, kind, revision, stamp, place, mark, intact, is_marked, says }
     }
 }
 

@@ -8,8 +8,8 @@
 //! at or above zero. So their sum is too. Every acknowledged change is present exactly once, and the rights
 //! that remain at the end are the same everywhere.
 //!
-//! An earn that reached two regions is a debt. A region that holds both events does not use the rights that
-//! pay for it (docs/aggregates.md, "Bounded counters").
+//! An earn that reached two regions is a debt. A region that has applied both events does not use the rights
+//! that pay for it (docs/aggregates.md, "Bounded counters").
 //!
 //! Two related checks are elsewhere. `honesty.rs` checks that a spend that was refused because of missing
 //! rights is absent. `operations.rs` checks the counters that nodes serve.
@@ -19,6 +19,7 @@
 //! forgotten, while a new region is at work under the same name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anabranch_client::Dot;
 use anabranch_core::{RegionName, rights};
@@ -101,34 +102,42 @@ fn add_up<'a>(verdict: &mut Verdict, case: &Case<'_>, name: &str, events: &'a [S
     held
 }
 
-/// Checks that the region's own events leave enough rights for the debts that it knows. Regions pay in the
+/// Checks that the region's clients leave enough rights for the debts that it has applied. Regions pay in the
 /// order of their names.
 fn debts_are_paid(verdict: &mut Verdict, case: &Case<'_>, log: &Log<'_>) {
-    // For each counter: the debt, and the rights of this region and of those that pay before it.
-    let mut counters: BTreeMap<&str, (i128, i128)> = BTreeMap::new();
+    // For each counter, the rights of this region and of those that pay before it.
+    let mut paying: BTreeMap<&str, i128> = BTreeMap::new();
+    // Each debt, with the time when a later event was acknowledged. The debt was applied by then.
+    let mut debts: Vec<(&str, i128, Option<Duration>)> = Vec::new();
     let mut requests = BTreeSet::new();
     let is_excused = !case.evidence.expectations.rebuilt.is_empty();
     for seen in log.events() {
-        let Some(said) = seen.says.as_ref().filter(|said| said.kind == rights::EVENT_TYPE) else {
-            continue;
-        };
-        let (debt, paying) = counters.entry(&seen.stream).or_default();
+        let op = case.op_of(&seen.dot).filter(|_| Some(&seen.dot.origin) == log.own);
+        let op = op.map(|at| case.op(at));
+        if let Some(op) = op.filter(|op| op.ack().is_some_and(|ack| ack.first == seen.dot)) {
+            let open = debts.iter_mut().rev().take_while(|(.., applied)| applied.is_none());
+            open.for_each(|(.., applied)| *applied = Some(op.returned));
+        }
+        let Some(said) = &seen.says else { continue };
         let changes = said.as_rights(&seen.dot.origin.region);
+        let earned: i128 = changes.iter().map(|(_, change)| change).sum();
+        if seen.is_marked && earned > 0 && !requests.insert(seen.id) {
+            debts.push((&seen.stream, earned, None));
+        }
         let of_payers = changes.iter().filter(|(region, _)| region.as_str() <= log.region);
         let change: i128 = of_payers.map(|(_, change)| change).sum();
-        *paying += change;
-        if !requests.insert(seen.id) {
-            *debt += changes.iter().map(|(_, change)| change).sum::<i128>().max(0);
-        }
-        if *debt > 0 && change < 0 && Some(&seen.dot.origin) == log.own {
-            verdict.check(paying >= debt || is_excused, || {
-                let words = format!(
-                    "{} leaves {paying} rights to {} for a debt of {debt}",
-                    seen.dot, seen.stream
-                );
-                Broken::new(words).dot(&seen.dot).ops(case.op_of(&seen.dot))
-            });
-        }
+        let left = paying.entry(&seen.stream).or_default();
+        *left += change;
+        let Some(op) = op.filter(|_| change < 0) else { continue };
+        let known = debts.iter().filter(|(stream, _, applied)| {
+            *stream == seen.stream && applied.is_some_and(|applied| applied < op.called)
+        });
+        let debt: i128 = known.map(|(_, amount, _)| amount).sum();
+        verdict.check(debt == 0 || *left >= debt || is_excused, || {
+            let Seen { dot, stream, .. } = seen;
+            let words = format!("{dot} leaves {left} rights to {stream} for a debt of {debt}");
+            Broken::new(words).dot(dot).ops(case.op_of(dot))
+        });
     }
 }
 
@@ -287,14 +296,22 @@ mod tests {
     #[test]
     fn a_spend_of_rights_that_a_retry_has_doubled_is_found() {
         let broken = |spent| {
-            let mut evidence = counted([earn(4), earn(1), earn(4), earn(1), spend(spent), earn(1)]);
+            let mut evidence = counted([earn(4), earn(1), earn(4), earn(1), earn(1), spend(spent)]);
             for region in evidence.regions.values_mut() {
                 region.regional[2].id = region.regional[0].id;
+                region.regional.iter_mut().for_each(|seen| seen.is_marked = true);
             }
-            evidence.history.ops.clear();
-            judge(check, &evidence).broken
+            // The spend is a request of its own, sent after the event before it was acknowledged.
+            let mut last = evidence.history.ops[2].clone();
+            last.events = evidence.history.ops[2].events.split_off(1);
+            last.called = last.returned + Duration::from_millis(1);
+            evidence.history.ops.push(last);
+            let case = Case::new(&evidence);
+            let mut verdict = Verdict::new("bounded", "debts");
+            debts_are_paid(&mut verdict, &case, case.log("eu").unwrap());
+            verdict.broken
         };
-        assert_eq!((broken(1), broken(2)), (0, 1));
+        assert_eq!((broken(2), broken(3)), (0, 1));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anabranch_core::event::category;
 use anabranch_core::retention::{Record, Scope, TOMBSTONED, is_marker};
 use anabranch_core::system::SystemStream;
-use anabranch_core::{Context, Dot, EventView, Stamp};
+use anabranch_core::{Context, Dot, EventView, Stamp, rights};
 
 use super::{Check, Verdict, aggregates, baskets, converge, processes, recovery, selections};
 use crate::case::Case;
@@ -53,8 +53,10 @@ pub fn all(evidence: &Evidence, logs: &BTreeMap<String, Vec<Stored>>) -> Vec<Ver
     for (node, log) in logs {
         let gone = gone(&mut verdict, log);
         check_node(&mut verdict, node, log, &gone);
-        let kept: BTreeSet<&Dot> =
-            log.iter().map(|one| &one.dot).filter(|dot| !gone.contains(dot)).collect();
+        // Readers still see the changes of bounded counters, because these explain the rights.
+        let stays =
+            |one: &&Stored| !gone.contains(&one.dot) || *one.event.kind == *rights::EVENT_TYPE;
+        let kept: BTreeSet<&Dot> = log.iter().filter(stays).map(|one| &one.dot).collect();
         for (region, read) in &evidence.regions {
             let shown = read.regional.iter().map(|seen| &seen.dot).collect();
             let odd = kept.symmetric_difference(&shown).next();

@@ -106,8 +106,7 @@ fn event(case: &Case<'_>, seen: &Seen) -> Event {
         observed: None,
         request: u128::from_be_bytes(seen.id.0),
         kind: seen.says.as_ref().map_or(&seen.kind, |said| &said.kind).clone(),
-        // These clusters have the newest format from the beginning.
-        is_marked: true,
+        is_marked: seen.is_marked,
         payload: seen.says.as_ref().map(Said::json).unwrap_or_default(),
     }
 }

@@ -139,6 +139,7 @@ fn op(nth: u32, region: &str, stream: &str, before: &[Seen]) -> (Op, Vec<Seen>) 
         place: position + event,
         mark: Some(mark),
         intact: true,
+        is_marked: false,
         says: None,
     });
     let seen: Vec<Seen> = seen.collect();

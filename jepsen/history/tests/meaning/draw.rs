@@ -35,6 +35,9 @@ pub fn definition(rng: &mut SmallRng, version: u32, kind: &str) -> Json {
     let other = ["pn-counter", "bounded-counter", "or-set"].choose(rng);
     let mut json =
         json!({ "category": "c", "version": version, "fields": { "f": kind, "g": other } });
+    if kind.ends_with("remove-wins") {
+        json["format"] = 4.into();
+    }
     let mut statements = Vec::new();
     for name in ["m", "n"] {
         if rng.random_bool(0.6) {

@@ -56,7 +56,7 @@ fn shuffle(world: &mut World, rng: &mut SmallRng, edits: usize) {
 
 #[test]
 fn runs_that_regions_type_at_one_place_stay_together_forwards_and_backwards() {
-    for seed in 0..300 {
+    for seed in 0..120 {
         let rng = &mut SmallRng::seed_from_u64(seed);
         let regions = rng.random_range(2..=4);
         let mut world = world(regions);

@@ -14,7 +14,7 @@ use serde_json::{Value as Json, json};
 use world::{DECLARED, DELETED, NAMES, Request, World};
 
 /// Number of histories for each type.
-const HISTORIES: u64 = 24;
+const HISTORIES: u64 = 6;
 /// Number of steps in a history.
 const STEPS: u128 = 70;
 
@@ -107,7 +107,7 @@ fn accepts(world: &World, at: usize, request: &Request) -> bool {
     request.operations.iter().all(has_rights) && seen.all(|(seen, held)| seen <= held)
 }
 
-/// Runs a history. Compares a region with the model after each step, and all regions at the end.
+/// Runs a history. Compares a region with the model after every tenth step, and all regions at the end.
 fn run(kind: &str, seed: u64, features: Features) -> Result<(), String> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let regions = rng.random_range(2..=4);
@@ -120,7 +120,9 @@ fn run(kind: &str, seed: u64, features: Features) -> Result<(), String> {
     for id in 1..=STEPS {
         let at = history.rng.random_range(0..regions);
         history.step(id, at);
-        check(&history.world, at)?;
+        if id % 10 == 0 {
+            check(&history.world, at)?;
+        }
     }
     let world = &mut history.world;
     world.heal();

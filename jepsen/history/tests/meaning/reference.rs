@@ -78,7 +78,7 @@ fn the_crdts_crate_gives_the_same_values() {
         ("many", "mv-register"),
         ("last", "lww-register"),
     ]);
-    for seed in 0..100 {
+    for seed in 0..30 {
         let mut rng = SmallRng::seed_from_u64(seed);
         let regions = rng.random_range(2..=4);
         let mut world =

@@ -186,6 +186,7 @@ fn shown(log: &[Bundle]) -> Vec<Seen> {
                 place: seen.len() as u64,
                 mark: Some(Mark { of: bundle.of, ..mark }),
                 intact: true,
+                is_marked: false,
                 says: None,
             });
             *revision += 1;
