@@ -26,7 +26,7 @@ use crate::nodes::Node;
 /// Operations on one aggregate that are being prepared. `.await` applies all of them, or none.
 ///
 /// A node checks the operations and makes an event that contains them. The client then appends this
-/// event. Retries, sessions and errors are therefore the same as for an [`Append`](crate::Append).
+/// event. Retries, sessions and errors are therefore the same as for an [`Append`].
 #[must_use = "operations do nothing until they are awaited"]
 pub struct Operate {
     client: Client,

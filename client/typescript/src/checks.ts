@@ -126,7 +126,9 @@ export const feedOptions = selecting(shape({ ...conflicts, cursor: bytes }));
 export const dot = shape<Dot>(
   { region: text, incarnation: text, shard: count, seq: count }, ["region", "incarnation", "shard", "seq"],
 );
-export const retentionRule = scoped(shape({ stream: text, category: text, maxEvents: count, maxAgeMs: count }));
+export const retentionRule = scoped(
+  shape({ stream: text, category: text, maxEvents: count, maxAgeMs: count, maxIdleMs: count }),
+);
 export const residencyOptions = shape({ keepExisting: flag });
 export const devStoreOptions = shape({ regions: oneOf(1, 3), binary: text, port: count });
 export const handOver = scoped(shape({ stream: text, category: text, to: text, epoch: count }, ["to"]));

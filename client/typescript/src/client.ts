@@ -351,14 +351,18 @@ export class Client {
   /** Replaces the rule of a stream or a category. */
   async setRetention(rule: RetentionRule): Promise<void> {
     check.retentionRule("rule", rule);
-    await this.calls.write(Retention.SetRule, { rule });
+    const answer = await this.calls.write(Retention.SetRule, { rule });
+    if (rule.maxIdleMs !== undefined && !answer.hasMaxIdle) {
+      throw new Error("maxIdleMs is unknown to the node's release, which has set the rule without it");
+    }
   }
 
   /** Returns the rules of retention that apply. */
   async retention(): Promise<RetentionRule[]> {
     const { answer } = await this.calls.ask(Retention.ListRules, {});
-    return answer.rules.map(({ stream, category, maxEvents, maxAgeMs }) => ({
+    return answer.rules.map(({ stream, category, maxEvents, maxAgeMs, maxIdleMs }) => ({
       ...(stream ? { stream } : { category: category! }), maxEvents, maxAgeMs,
+      ...(maxIdleMs === undefined ? {} : { maxIdleMs }),
     }));
   }
 

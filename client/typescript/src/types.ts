@@ -11,7 +11,7 @@ export type { Transaction__Output as Transaction } from "./generated/anabranch/v
 export type Expected = number | "no_stream" | "exists";
 export type Scope = { stream: string } | { category: string };
 /** Limits for each stream. A rule without limits keeps all events. */
-export type RetentionRule = Scope & { maxEvents?: number; maxAgeMs?: number };
+export type RetentionRule = Scope & { maxEvents?: number; maxAgeMs?: number; maxIdleMs?: number };
 export type Comparison = "EQUAL" | "NOT_EQUAL" | "LESS" | "LESS_OR_EQUAL" | "GREATER" | "GREATER_OR_EQUAL";
 
 /** Contents of PEM files, for https addresses. */

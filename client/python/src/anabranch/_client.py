@@ -489,16 +489,24 @@ class Client:
     @blocking
     async def set_retention(
         self, *, stream: str | None = None, category: str | None = None, max_events: int | None = None,
-        max_age: float | None = None,
+        max_age: float | None = None, max_idle: float | None = None,
     ) -> None:
-        """Replaces the rule of a stream or a category. A rule without limits keeps all events."""
+        """Replaces the rule of a stream or a category. A rule without limits keeps all events.
+
+        With `max_idle`, a stream of the category is deleted whole once its newest event is that many seconds old.
+        """
         if (category is None) == (stream is None):
             raise TypeError("name either a stream or a category")
-        if max_age is not None and (type(max_age) not in (int, float) or not max_age > 0):
-            raise ValueError(f"max_age must be a positive number of seconds, not {max_age!r}")
-        age = None if max_age is None else _ms(max_age)
-        rule = retention_pb2.RetentionRule(stream=stream, category=category, max_events=max_events, max_age_ms=age)
-        await self._calls.write(lambda node: node.retention.SetRule, retention_pb2.SetRuleRequest(rule=rule))
+        rule = retention_pb2.RetentionRule(stream=stream, category=category, max_events=max_events)
+        for name, seconds in (("max_age", max_age), ("max_idle", max_idle)):
+            if seconds is None:
+                continue
+            if type(seconds) not in (int, float) or not seconds > 0:
+                raise ValueError(f"{name} must be a positive number of seconds, not {seconds!r}")
+            setattr(rule, f"{name}_ms", _ms(seconds))
+        answer = await self._calls.write(lambda node: node.retention.SetRule, retention_pb2.SetRuleRequest(rule=rule))
+        if max_idle is not None and not answer.has_max_idle:
+            raise ValueError("max_idle is unknown to the node's release, which has set the rule without it")
 
     @blocking
     async def retention(self) -> list[retention_pb2.RetentionRule]:
