@@ -23,6 +23,9 @@ const DIRTY_MAX: usize = 4096;
 const CACHE_BYTES: usize = 64 * 1024 * 1024;
 /// Bytes of the largest state that is kept on disk.
 const KEPT_BYTES_MAX: usize = if cfg!(test) { 64 * 1024 } else { STATE_BYTES_MAX };
+/// Bytes of changed states that are worth a write at any time, and that each change adds to this.
+const WORTH_BYTES: usize = 1024 * 1024;
+const CHANGE_BYTES: usize = 4 * 1024;
 /// Number of uses of other states after which a large one no longer counts as in use.
 const IN_USE: u64 = 10_000;
 /// Bytes that a state takes in the cache besides its content and its stream's name.
@@ -69,6 +72,8 @@ pub(super) struct Cache<S> {
     /// Bytes of states that are too large for the disk. They are included in `bytes`.
     pinned: usize,
     dirty: usize,
+    /// Number of changes since the last write.
+    changes: usize,
     uses: u64,
     /// Last stream in use whose state takes more than a quarter of the cache.
     large: Option<String>,
@@ -122,6 +127,7 @@ impl<S: Foldable> Cache<S> {
             pinned,
             dirty,
             uses,
+            changes: 0,
             large: None,
             room,
         };
@@ -241,6 +247,7 @@ impl<S: Foldable> Cache<S> {
             recount(stream, cached, bytes, pinned);
         }
         (cached.dirty, cached.used) = (true, *uses);
+        self.changes += 1;
         self.in_use(stream);
         Ok(done)
     }
@@ -267,6 +274,12 @@ impl<S: Foldable> Cache<S> {
     /// Returns true if it is time to write.
     pub(super) fn is_full(&self) -> bool {
         self.dirty >= DIRTY_MAX || self.in_cache() > self.room.bytes()
+    }
+
+    /// Returns false if a write would cost far more than the changes have. A state is written whole.
+    pub(super) fn is_worth_writing(&self) -> bool {
+        let dirty = self.entries.values().filter(|cached| cached.dirty).map(|cached| cached.bytes);
+        dirty.sum::<usize>() <= WORTH_BYTES + self.changes * CHANGE_BYTES
     }
 
     /// Writes the changed states together with `progress`, which says that every event before it is on disk.
@@ -309,6 +322,7 @@ impl<S: Foldable> Cache<S> {
         }
         changes.push((self.key(PROGRESS, ""), whole.then_some(progress)));
         self.states.write(&changes)?;
+        self.changes = 0;
         for stream in written {
             let Some(cached) = self.entries.get_mut(&stream) else { continue };
             cached.dirty = false;

@@ -170,6 +170,8 @@ struct Folding {
     next: u64,
     tally: Tally,
     cache: Cache<Merged>,
+    /// Number of flushes since the last write.
+    postponed: u32,
 }
 
 /// First byte of the keys for settled states. They lie under the definition's prefix, where the cache uses
@@ -177,6 +179,8 @@ struct Folding {
 const SETTLED: u8 = 2;
 /// Byte after the counts in the progress. It rises when the same events give other states, so that these are folded again.
 const RULES_VERSION: u8 = 3;
+/// Most flushes in a row that write nothing.
+const POSTPONED_MAX: u32 = 30;
 /// Bytes of states after which a page ends.
 const PAGE_BYTES: usize = 1024 * 1024;
 
@@ -212,7 +216,7 @@ impl Projection {
         } else {
             None
         };
-        let folding = Mutex::new(Folding { given_up: false, next, tally, cache });
+        let folding = Mutex::new(Folding { given_up: false, next, tally, cache, postponed: 0 });
         Ok(Self { definition, folding, settled })
     }
 
@@ -293,8 +297,15 @@ impl Projection {
     }
 
     /// Writes the changed states and the progress. `stable` belongs to the log's own order.
+    ///
+    /// Few changes of large states wait for a later call. After a start, their events are folded again.
     pub(super) fn flush(&self, stable: &Context) -> Result<(), StateError> {
-        self.folding.lock().write(stable)?;
+        let mut folding = self.folding.lock();
+        folding.postponed += 1;
+        if folding.postponed > POSTPONED_MAX || folding.cache.is_worth_writing() {
+            folding.write(stable)?;
+        }
+        drop(folding);
         self.settled.iter().try_for_each(Settled::flush)
     }
 
@@ -422,6 +433,7 @@ impl Folding {
     }
 
     fn write(&mut self, stable: &Context) -> Result<(), StateError> {
+        self.postponed = 0;
         let mut bytes = Vec::new();
         bytes.put_varint(self.next);
         self.tally.encode(&mut bytes);

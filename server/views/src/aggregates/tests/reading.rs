@@ -124,3 +124,24 @@ async fn large_aggregates_make_a_page_shorter() {
     let page = aggregates.page("file", (None, 200), Arc::default(), &none, soon()).await.unwrap();
     assert_eq!((page.aggregates.len(), page.is_last), (2, false));
 }
+
+#[test]
+fn a_small_change_of_a_large_state_waits_for_its_write_and_survives_a_start() {
+    let site = &sites()[0];
+    site.append(1, vec![vec![definition(1, json!({ "m": "map of g-counter" }), json!({}))]]);
+    let count = |key: u64| json!({ "field": "m", "key": key.to_string(), "do": "increment" });
+    for nth in 0..100 {
+        let event = operations((0..40).map(count).collect());
+        site.append(2 + nth, vec![vec![Event { stream: format!("file-{nth}"), ..event }]]);
+    }
+    let mut kept = Kept::new(site);
+    kept.follow();
+    let stored = |kept: &Kept| kept.states.scan(b"aggregates", None, 1).unwrap().len();
+    kept.follower.flush().unwrap();
+    assert_eq!(stored(&kept), 0);
+    let mut kept = kept.restart();
+    kept.follow();
+    assert_eq!(kept.value("file-99")["m"]["39"], 1);
+    (0..40).for_each(|_| kept.follower.flush().unwrap());
+    assert_eq!(stored(&kept), 1);
+}
