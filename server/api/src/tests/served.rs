@@ -431,8 +431,9 @@ async fn a_bounded_counter_is_counted_up_and_down_like_others_but_never_below_wh
         }
         other => panic!("{other:?}"),
     }
-    let mixed = operate(&[&by(1), r#"{"field":"tags","do":"add","value":1}"#]).await.unwrap_err();
-    assert!(mixed.message().contains("send these by themselves"), "{mixed:?}");
+    let tag = r#"{"field":"tags","do":"add","value":1}"#;
+    let mixed = operate(&[&by(1), tag]).await.unwrap_err();
+    assert!(mixed.message().contains("format 4"), "{mixed:?}");
     let cleared = operate(&[r#"{"field":"left","do":"clear"}"#]).await.unwrap_err();
     assert!(cleared.message().contains("it supports earn, spend, pass"), "{cleared:?}");
     let least = operate(&[&by(i64::MIN)]).await.unwrap_err();
@@ -442,9 +443,18 @@ async fn a_bounded_counter_is_counted_up_and_down_like_others_but_never_below_wh
     );
 
     let get = v1::GetAggregateRequest { stream: "s-1".into(), ..Default::default() };
-    let shown = aggregates.clone().get(get).await.unwrap().into_inner();
-    let value: serde_json::Value = serde_json::from_slice(&shown.value).unwrap();
-    assert_eq!((&value["left"]["value"], shown.events), (&3.into(), 1), "nothing refused is in");
+    let shown = async || {
+        let shown = aggregates.clone().get(get.clone()).await.unwrap().into_inner();
+        let value: serde_json::Value = serde_json::from_slice(&shown.value).unwrap();
+        serde_json::json!([value["left"]["value"], value["tags"], shown.events]).to_string()
+    };
+    assert_eq!(shown().await, "[3,[],1]", "nothing refused is in");
+
+    super::queries::finalize(&cluster).await;
+    operate(&[&by(-4), tag]).await.unwrap_err();
+    assert_eq!(shown().await, "[3,[],1]", "a request is refused whole");
+    operate(&[&by(-3), tag]).await.unwrap();
+    assert_eq!(shown().await, "[0,[1],2]");
 }
 
 #[tokio::test(flavor = "multi_thread")]
