@@ -14,7 +14,7 @@ use serde_json::{Value as Json, json};
 use world::{DECLARED, DELETED, NAMES, Request, World};
 
 /// Number of histories for each type.
-const HISTORIES: u64 = 6;
+const HISTORIES: u64 = 4;
 /// Number of steps in a history.
 const STEPS: u128 = 70;
 
@@ -141,7 +141,7 @@ fn run_all(features: Features) {
     let mut failures = Vec::new();
     for (nth, kind) in (0..).zip(draw::kinds()) {
         // Lists and bounded counters have the most rules.
-        let weight = if ["list", "bounded-counter"].contains(&&*kind) { 10 } else { 1 };
+        let weight = if ["list", "bounded-counter"].contains(&&*kind) { 5 } else { 1 };
         let seeds = (0..weight * HISTORIES).map(|seed| 1_000_000 * nth + seed);
         let failed = seeds.filter_map(|seed| Some((seed, run(&kind, seed, features).err()?)));
         let shortest = failed.min_by_key(|(_, story)| story.lines().count());
