@@ -15,12 +15,12 @@
 //! its region. What it has earned may be spent already, so it becomes a *debt* of the counter. The rights
 //! of the regions cover the debt in the order of the regions' names, and cannot be spent as far as they do.
 //!
-//! The deletion of a stream ends its counters, together with all changes that had not seen it.
+//! The deletion of a stream ends its counters, together with all changes that had seen no such deletion ([`Ends`]).
 
 use std::collections::BTreeMap;
 
 use crate::aggregate::{
-    Action, Amount, Attempt, BadOperation, Copies, Mark, Operation, Operations, RIGHTS_TYPE,
+    Action, Amount, Attempt, BadOperation, Copies, Ends, Mark, Operation, Operations, RIGHTS_TYPE,
     Stored, Unstable,
 };
 use crate::codec::{DecodeError, Put, Reader};
@@ -191,7 +191,7 @@ pub struct Rights {
     debts: BTreeMap<Counter, u128>,
     copies: Copies<(Counter, Mark), Amount>,
     /// Markers that not every region is known to hold, by the stream whose counters they end.
-    ends: BTreeMap<Box<str>, Vec<Dot>>,
+    ends: BTreeMap<Box<str>, Ends>,
     unstable_ends: Unstable<Box<str>>,
 }
 
@@ -267,8 +267,12 @@ impl Rights {
         self.ends.contains_key(stream)
     }
 
-    /// Takes in a marker that ends the counters of its stream.
-    pub(crate) fn end(&mut self, stream: &str, dot: Dot) {
+    /// Takes in a marker that ends the counters of its stream. Its region held `held`.
+    pub(crate) fn end(&mut self, stream: &str, dot: Dot, held: &Context) {
+        self.unstable_ends.insert(&dot, stream.into());
+        if !self.ends.entry(stream.into()).or_default().take(dot, held) {
+            return;
+        }
         for counters in self.held.values_mut().chain([&mut self.debts]) {
             for counter in counters_in(counters, stream) {
                 counters.remove(&counter);
@@ -276,12 +280,6 @@ impl Rights {
         }
         let first = (Counter::new(stream, ""), Mark { identity: 0, nth: 0 });
         self.copies.forget_from(&first, |(counter, _)| *counter.stream == *stream);
-        self.note_end(stream.into(), dot);
-    }
-
-    fn note_end(&mut self, stream: Box<str>, dot: Dot) {
-        self.unstable_ends.insert(&dot, stream.clone());
-        self.ends.entry(stream).or_default().push(dot);
     }
 
     /// Takes in an event of type [`EVENT_TYPE`], whose region held `held`. An event with a bad payload changes nothing.
@@ -291,7 +289,7 @@ impl Rights {
         (dot, stamp, identity): (&Dot, Stamp, u128),
         held: &Context,
     ) {
-        if !self.ends.get(event.stream).into_iter().flatten().all(|end| held.covers_dot(end)) {
+        if self.ends.get(event.stream).is_some_and(|ends| !ends.is_current(held)) {
             return;
         }
         let sent = Operations::of_rights(event.payload, event.is_marked).unwrap_or_default();
@@ -335,8 +333,8 @@ impl Rights {
         self.copies.settle(stable);
         for stream in self.unstable_ends.take_stable(stable) {
             let Some(ends) = self.ends.get_mut(&stream) else { continue };
-            ends.retain(|end| !stable.covers_dot(end));
-            if ends.is_empty() {
+            ends.settle(stable);
+            if ends.recent().next().is_none() {
                 self.ends.remove(&stream);
             }
         }
@@ -365,12 +363,10 @@ impl Rights {
             let mut out = Vec::new();
             encode_amounts(&self.debts, &mut out);
             self.copies.encode(&mut out);
-            out.put_varint(self.ends.values().map(Vec::len).sum::<usize>() as u64);
+            out.put_varint(self.ends.len() as u64);
             for (stream, ends) in &self.ends {
-                for end in ends {
-                    out.put_slice_with_len(stream.as_bytes());
-                    Stored::encode(end, &mut out);
-                }
+                out.put_slice_with_len(stream.as_bytes());
+                ends.encode(&mut out);
             }
             out
         })
@@ -381,8 +377,10 @@ impl Rights {
         self.debts = decode_amounts(reader)?;
         self.copies = Copies::decode(reader)?;
         for _ in 0..reader.count("ends of counters", 3)? {
-            let stream = reader.text("stream of rights")?.as_str().into();
-            self.note_end(stream, Stored::decode(reader)?);
+            let stream: Box<str> = reader.text("stream of rights")?.as_str().into();
+            let ends = Ends::decode(reader)?;
+            ends.recent().for_each(|dot| self.unstable_ends.insert(dot, stream.clone()));
+            self.ends.insert(stream, ends);
         }
         Ok(())
     }

@@ -127,7 +127,18 @@ pub fn check(
             || (definition.ignores_losers && policy.has_lost(event, events))
     };
     // Unlike a deletion of events, the end of a counter also covers concurrent operations.
-    let has_ended = |event: &Event| markers.iter().any(|end| end.is_marked && !event.held(end));
+    // Only the operations count that follow a longest chain of deletions.
+    let mut ends: Vec<&Event> = markers.iter().copied().filter(|end| end.is_marked).collect();
+    ends.sort_by_key(|end| end.rank());
+    let chain = |event: &Event, chains: &[usize]| {
+        let held = ends.iter().zip(chains).filter(|(end, _)| event.held(end));
+        held.map(|(_, chain)| *chain).max().unwrap_or_default()
+    };
+    let mut chains = Vec::new();
+    for end in &ends {
+        chains.push(1 + chain(end, &chains));
+    }
+    let has_ended = |event: &Event| chains.iter().any(|other| *other > chain(event, &chains));
     let counting = operations(definition, events, |event| !is_left_out(event));
     let of_rights =
         operations(definition, events, |event| event.kind == RIGHTS && !has_ended(event));

@@ -47,9 +47,7 @@ impl List {
             }
             Action::Delete(element) => self.edit(element.name(), Change::Delete, place, stable),
             Action::Move { element, after, before } => {
-                let mut purpose = Vec::new();
-                element.name().encode(&mut purpose);
-                let slot = self.add_slot(after.as_ref(), before.as_ref(), place.mark, &purpose);
+                let slot = self.add_slot_for(element, after.as_ref(), before.as_ref(), place.mark);
                 self.edit(element.name(), Change::Move(slot), place, stable);
             }
             Action::Update { element, member, value } => {
@@ -60,6 +58,46 @@ impl List {
         }
     }
 
+    /// Adds the slot that an operation makes, and leaves it empty.
+    pub(super) fn reserve(&mut self, action: &Action, mark: Mark) {
+        match action {
+            Action::Insert { after, before, .. } => {
+                let (after, before) = (after.as_ref(), before.as_ref());
+                if self.add_path(after, before, mark).is_none() {
+                    self.add_slot(after, before, mark, &0_u32.to_le_bytes());
+                }
+            }
+            Action::Move { element, after, before } => {
+                self.add_slot_for(element, after.as_ref(), before.as_ref(), mark);
+            }
+            _ => {}
+        }
+    }
+
+    /// Adds the slot of an insertion from before format 4. Returns `None` if it names a slot.
+    fn add_path(
+        &mut self,
+        after: Option<&ElementId>,
+        before: Option<&ElementId>,
+        mark: Mark,
+    ) -> Option<usize> {
+        let path = Path::between(path_of(after)?, path_of(before)?, mark);
+        Some(self.tree.add(path.name(), Link::Path(path.into()), ROOT, Side::Right))
+    }
+
+    /// Adds the slot that an element moves to.
+    fn add_slot_for(
+        &mut self,
+        element: &ElementId,
+        after: Option<&ElementId>,
+        before: Option<&ElementId>,
+        mark: Mark,
+    ) -> usize {
+        let mut purpose = Vec::new();
+        element.name().encode(&mut purpose);
+        self.add_slot(after, before, mark, &purpose)
+    }
+
     fn insert(
         &mut self,
         after: Option<&ElementId>,
@@ -67,13 +105,9 @@ impl List {
         value: Value,
         place: &Place<'_>,
     ) {
-        let (slot, element) = match (path_of(after), path_of(before)) {
-            (Some(after), Some(before)) => {
-                let path = Path::between(after, before, place.mark);
-                let slot = self.tree.add(path.name(), Link::Path(path.into()), ROOT, Side::Right);
-                (slot, self.element_for(slot))
-            }
-            _ => self.add_element(after, before, place),
+        let (slot, element) = match self.add_path(after, before, place.mark) {
+            Some(slot) => (slot, self.element_for(slot)),
+            None => self.add_element(after, before, place),
         };
         self.cleared = self.cleared.min(element);
         self.change(element, |element| element.insert(slot, value, place));
@@ -190,7 +224,7 @@ impl List {
 
     /// Returns true if the list is as if it had never been written.
     pub(super) fn is_blank(&self) -> bool {
-        self.elements.is_empty()
+        self.tree.len() == 1 && self.elements.is_empty()
     }
     /// Returns the number of records that [`settle`](Self::settle) searches.
     pub(super) fn records(&self) -> usize {

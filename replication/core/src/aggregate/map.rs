@@ -162,6 +162,11 @@ impl Entries {
         self.entries.get(key).map(|entry| &entry.field)
     }
 
+    /// Does the same as [`field`](Self::field). If there is none, adds one that readers do not see.
+    pub(super) fn field_mut(&mut self, inner: &Kind, key: &str) -> &mut Field {
+        &mut self.entries.entry(key.into()).or_insert_with(|| Entry::new(inner)).field
+    }
+
     /// Returns the field under a key that exists.
     pub(super) fn get(&self, key: &str) -> Option<&Field> {
         self.entries.get(key)?.shown(&self.twins)

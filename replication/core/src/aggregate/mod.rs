@@ -25,6 +25,7 @@ mod catalog;
 mod copies;
 mod counter;
 mod definition;
+mod ends;
 mod field;
 mod list;
 mod map;
@@ -47,6 +48,7 @@ pub(crate) use bounded::Amount;
 pub use catalog::Catalog;
 pub(crate) use copies::{Attempt, Copies, Stored, Unstable};
 pub use definition::{ANY_TYPE, BadDefinition, DEFINITION_BYTES, Definition, Kind, Losers, Wins};
+pub use ends::Ends;
 pub use list::{ELEMENT_ID_BYTES, ElementId, NoElementId};
 pub use operation::{Action, BadOperation, EVENT_TYPE, OPERATIONS, Operation, Operations};
 pub(crate) use operation::{RIGHTS_TYPE, context_of_hex, hex_of_context};
@@ -189,8 +191,7 @@ pub struct Applied {
 pub struct State {
     /// Fields in the order of the definition. Ordered fields are not among them.
     fields: Vec<Field>,
-    /// Latest markers that have ended the bounded counters. A change of rights counts if its region held them all.
-    ends: Vec<Dot>,
+    ends: Ends,
     events: u64,
     bad: u64,
 }
@@ -199,7 +200,7 @@ impl State {
     /// Returns the aggregate of a stream without events.
     pub fn new(definition: &Definition) -> Self {
         let fields = definition.merged().map(|(_, kind)| Field::new(kind)).collect();
-        Self { fields, ends: Vec::new(), events: 0, bad: 0 }
+        Self { fields, ends: Ends::default(), events: 0, bad: 0 }
     }
 
     /// Applies the next event of the stream. Events may come in any order that puts an event after
@@ -233,15 +234,32 @@ impl State {
             return;
         }
         if input.is_marked && input.kind != RIGHTS_TYPE {
-            self.ends.retain(|end| !input.held.covers_dot(end));
-            self.ends.push(input.dot.clone());
-            let fields = definition.merged().zip(&mut self.fields);
-            let bounded = fields.filter(|((_, kind), _)| **kind == Kind::BoundedCounter);
-            bounded.for_each(|((_, kind), field)| *field = Field::new(kind));
+            if self.ends.take(input.dot.clone(), input.held) {
+                let fields = definition.merged().zip(&mut self.fields);
+                let bounded = fields.filter(|((_, kind), _)| **kind == Kind::BoundedCounter);
+                bounded.for_each(|((_, kind), field)| *field = Field::new(kind));
+            }
         } else if input.kind == RIGHTS_TYPE {
             let mut work = Work::of(definition, input).unwrap_or_default();
             work.operations.retain(|(_, operation)| operation.action.is_about_rights());
             self.carry_out(definition, &mut work, input, stable, &mut Origins::default());
+        }
+    }
+
+    /// Counts an event that has lost a conflict. It changes no value. But its places in lists stay,
+    /// because events that count may be placed beside them.
+    pub fn apply_lost(&mut self, definition: &Definition, input: &Input<'_>) {
+        self.events += 1;
+        let work = definition.has_list().then(|| Work::of(definition, input).ok()).flatten();
+        for (nth, Operation { field, key, action }) in work.unwrap_or_default().operations {
+            let mut fields = definition.merged().zip(&mut self.fields);
+            let list = match fields.find(|((name, kind), _)| **name == field && kind.is_list()) {
+                Some((_, Field::Map(map))) => key.map(|key| map.field_mut(&Kind::List, &key)),
+                named => named.map(|(_, field)| field),
+            };
+            if let Some(Field::List(list)) = list {
+                list.reserve(&action, Mark { identity: input.identity, nth });
+            }
         }
     }
 
@@ -253,7 +271,7 @@ impl State {
         stable: &Context,
         origins: &mut Origins,
     ) {
-        if !self.ends.iter().all(|end| input.held.covers_dot(end)) {
+        if !self.ends.is_current(input.held) {
             work.operations.retain(|(_, operation)| !operation.action.is_about_rights());
         }
         for ((nth, operation), undone) in work.operations.iter().zip(work.undone()) {
@@ -312,6 +330,7 @@ impl State {
 
     /// Drops records that no later event can need.
     pub fn settle(&mut self, definition: &Definition, stable: &Context) {
+        self.ends.settle(stable);
         for ((_, kind), field) in definition.merged().zip(&mut self.fields) {
             field.settle(kind, stable);
         }
@@ -360,8 +379,7 @@ impl State {
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::default();
         self.fields.iter().for_each(|field| field.encode(&mut writer));
-        writer.bytes.put_varint(self.ends.len() as u64);
-        self.ends.iter().for_each(|end| Stored::encode(end, &mut writer.bytes));
+        self.ends.encode(&mut writer.bytes);
         writer.finish_state(VERSION, [self.events, self.bad], out);
     }
 
@@ -377,9 +395,7 @@ impl State {
         let ([events, bad], mut loader) = Loader::of_state(VERSION, reader, origins)?;
         let fields = definition.merged().map(|(_, kind)| Field::decode(kind, &mut loader));
         let fields = fields.collect::<Result<_, _>>()?;
-        let reader = &mut loader.reader;
-        let ends = (0..reader.count("ends of counters", 2)?).map(|_| Stored::decode(reader));
-        let ends = ends.collect::<Result<_, _>>()?;
+        let ends = Ends::decode(&mut loader.reader)?;
         loader.reader.finish("state")?;
         Ok(Self { fields, ends, events, bad })
     }

@@ -19,6 +19,7 @@
 
 mod boundaries;
 mod breach;
+mod contest;
 mod policy;
 mod recent;
 mod resolution;
@@ -30,6 +31,7 @@ use std::fmt;
 
 pub use boundaries::{Boundaries, Note, Walk};
 pub use breach::{Breach, Party};
+pub use contest::Contest;
 pub use policy::{BadDeclaration, Declaration, Policy, REGIONS_MAX, Standing};
 pub use recent::Recent;
 pub use resolution::{BadResolution, RESOLVED, Resolution, Resolved, first_of};

@@ -17,13 +17,15 @@ impl Region {
         nth: u64,
     ) {
         let written = Written::from(event);
-        let dot = || Dot { origin: bundle.origin().clone(), seq: event.seq };
+        if !written.ends_counters() && event.kind != rights::EVENT_TYPE {
+            return;
+        }
+        let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
+        let mut held = bundle.header().context.clone();
+        held.advance(bundle.origin(), Seq(event.seq.0 - 1));
         if written.ends_counters() {
-            self.rights.end(event.stream, dot());
-        } else if event.kind == rights::EVENT_TYPE {
-            let dot = dot();
-            let mut held = bundle.header().context.clone();
-            held.advance(bundle.origin(), Seq(event.seq.0 - 1));
+            self.rights.end(event.stream, dot, &held);
+        } else {
             let identity = identity(event.id, producer, nth, &dot);
             self.rights.take(written, (&dot, bundle.stamp(), identity), &held);
         }

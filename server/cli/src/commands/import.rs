@@ -8,7 +8,6 @@ mod foresee;
 mod gone;
 mod identity;
 mod links;
-mod losers;
 mod order;
 mod originals;
 mod own;

@@ -3,15 +3,13 @@
 //! An event can lose long after it was folded. So a state only notes that its stream has a conflict, and is
 //! folded again when it is read. The outcomes are those that [`crate::conflicts`] shows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anabranch_core::aggregate::Input;
-use anabranch_core::conflict::{
-    Declaration, Policy, RESOLVED, Resolution, Resolved, Run, Standing, first_of,
-};
+use anabranch_core::conflict::{Contest, Declaration, Policy, RESOLVED};
 use anabranch_core::declared::{Declarations, Declare};
 use anabranch_core::event::category;
-use anabranch_core::{Context, Dot, Origin, Stamp};
+use anabranch_core::{Context, Dot};
 use anabranch_log::store::StoreError;
 
 use super::seen::each;
@@ -58,12 +56,6 @@ pub(super) fn policy(
     Ok(declared.of(category(stream)).map(|one| one.declaration.policy.clone()).unwrap_or_default())
 }
 
-struct Written {
-    dot: Dot,
-    stamp: Stamp,
-    held: Context,
-}
-
 /// Returns the losers among the `wanted` ones of a stream's first `events` events.
 pub(super) fn losers(
     view: &impl View,
@@ -75,39 +67,13 @@ pub(super) fn losers(
     if *policy == Policy::KeepAll {
         return Ok(BTreeSet::new());
     }
-    let mut by_origin: BTreeMap<Origin, Vec<Written>> = BTreeMap::new();
-    let mut resolutions = Vec::new();
+    let mut contest = Contest::default();
     each(view.store(), stream, 0..events, |seen| {
         let Input { dot, stamp, held, kind, payload, .. } = seen.input();
-        if wanted(dot) && kind == RESOLVED {
-            let resolution = Resolution::from_json(payload).ok();
-            resolutions.extend(resolution.map(|one| Resolved::new(dot.clone(), stamp, held, one)));
-        } else if wanted(dot) {
-            let written = Written { dot: dot.clone(), stamp, held: held.clone() };
-            by_origin.entry(dot.origin.clone()).or_default().push(written);
+        if wanted(dot) {
+            contest.take(dot.clone(), stamp, held.clone(), kind, payload);
         }
         true
     })?;
-    let has_lost = |event: &&Written| {
-        let against: Vec<Run> = by_origin.values().filter_map(|of| concurrent(event, of)).collect();
-        !against.is_empty() && {
-            let winner = first_of(&resolutions, |one| one.covers(&event.dot, &against));
-            let winner = winner.map(|one| &one.winner);
-            policy.standing(&event.dot, event.stamp, &against, winner) == Standing::Lost
-        }
-    };
-    Ok(by_origin.values().flatten().filter(has_lost).map(|event| event.dot.clone()).collect())
-}
-
-/// Returns the events of one origin that are concurrent with `event`. Contexts only grow along an origin.
-fn concurrent(event: &Written, others: &[Written]) -> Option<Run> {
-    let unheld = &others[others.partition_point(|other| event.held.covers_dot(&other.dot))..];
-    let unaware = &unheld[..unheld.partition_point(|other| !other.held.covers_dot(&event.dot))];
-    let (first, last) = (unaware.first()?, unaware.last()?);
-    (first.dot.origin != event.dot.origin).then(|| Run {
-        last: last.dot.seq,
-        last_stamp: last.stamp,
-        events: unaware.len() as u64,
-        ..Run::of(&first.dot, first.stamp)
-    })
+    Ok(contest.losers(policy))
 }

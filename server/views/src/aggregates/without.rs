@@ -82,15 +82,14 @@ impl<'a, V: View> Without<'a, V> {
         Ok(self.cut.covers_dot(&seen.dot) && self.after_hole(seen.revision)? > seen.revision)
     }
 
-    /// Returns false for an event that is deleted, deletes, or has lost.
+    /// Returns false for an event that is deleted, or deletes.
     fn counts(&self, seen: &Seen) -> bool {
         // An import keeps a forgotten event without its payload.
         let is_forgotten = |(key, _): &(Text, Text)| **key == *FORGOTTEN;
         !(seen.event.is_stub()
             || (seen.event.payload.is_empty() && seen.event.metadata().iter().any(is_forgotten))
             || retention::is_marker(&seen.event.kind)
-            || self.cut.covers_dot(&seen.dot)
-            || self.losers.contains(&seen.dot))
+            || self.cut.covers_dot(&seen.dot))
     }
 
     /// Calls `apply` with the event in plain text, unless the event is left out.
@@ -143,8 +142,13 @@ impl<'a, V: View> Without<'a, V> {
         if definition.has_list() || definition.ignores_losers() {
             history.take(&seen.input());
         }
-        let applied =
-            self.with_input(seen, |input| state.apply(definition, input, stable, origins));
+        let applied = self.with_input(seen, |input| {
+            if !self.losers.contains(&seen.dot) {
+                return state.apply(definition, input, stable, origins);
+            }
+            state.apply_lost(definition, input);
+            Ok(Applied::default())
+        });
         applied.unwrap_or_else(|| {
             state.apply_deleted(definition, &seen.input(), stable);
             Ok(Applied::default())

@@ -28,7 +28,7 @@ fn left(regions: &Regions) -> Json {
             let payload = one.payload.as_bytes();
             let event = Written { stream: "c-1", kind: one.kind, payload, is_marked: true };
             if event.ends_counters() {
-                rights.end("c-1", one.dot.clone());
+                rights.end("c-1", one.dot.clone(), &one.held);
             } else {
                 rights.take(event, (&one.dot, one.stamp, one.identity), &one.held);
             }
@@ -103,4 +103,17 @@ fn a_deletion_ends_the_counter_with_all_changes_that_had_not_seen_it() {
     assert_eq!(left(&regions), json!({ "value": 0, "rights": {} }));
     change(&mut regions, "eu", "earn", 4);
     assert_eq!(left(&regions), json!({ "value": 4, "rights": { "eu": 4 } }));
+}
+
+#[test]
+fn what_regions_add_after_concurrent_deletions_stays() {
+    let mut regions = earned_twice();
+    regions.heal();
+    for (region, amount) in [("eu", 12), ("us", 5)] {
+        regions.append(region, DELETED, json!({}));
+        change(&mut regions, region, "earn", amount);
+    }
+    assert_eq!(left(&regions), json!({ "value": 17, "rights": { "eu": 12, "us": 5 } }));
+    regions.append("us", DELETED, json!({}));
+    assert_eq!(left(&regions), json!({ "value": 0, "rights": {} }));
 }

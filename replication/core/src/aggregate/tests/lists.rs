@@ -207,3 +207,16 @@ fn any_edits_and_retries_converge_and_survive_snapshots() {
         }
     }
 }
+
+#[test]
+fn an_element_beside_one_that_has_lost_keeps_its_place() {
+    let mut regions = list_of("ab");
+    write(&mut regions, "eu", 1, "xy", true);
+    let [kept @ .., lost, last] = &regions.log("eu").0[..] else { unreachable!() };
+    let mut state = regions.fold(kept.iter().copied());
+    state.apply_lost(&regions.definition, &lost.input());
+    state
+        .apply(&regions.definition, &last.input(), &Context::new(), &mut Origins::default())
+        .unwrap();
+    assert_eq!(values(&state.field(&regions.definition, "l").unwrap()), ["a", "y", "b"]);
+}

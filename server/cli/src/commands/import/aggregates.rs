@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anabranch_client::{AppendError, Client, EventId, Expect, ReadError, event};
 use anabranch_core::aggregate::{self, Definition, Input, Kind, Ordered, Origins, State};
+use anabranch_core::conflict::Contest;
 use anabranch_core::event::category;
 use anabranch_core::happened::Happened;
 use anabranch_core::json::Map;
@@ -18,7 +19,6 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::counters::is_marked;
-use super::losers::Contest;
 use super::own::{Fate, Own};
 use super::replay::{Checked, Step};
 use super::{Remarks, TIMEOUT, difference};
@@ -138,7 +138,7 @@ fn find_losers(
         else {
             continue;
         };
-        contest.take(&entry);
+        contest.take(source.dot.clone(), source.stamp, source.held(), &entry.kind, &entry.payload);
         let is_beside = |(marker, held): (&Dot, &Context)| {
             *marker != source.dot
                 && !held.covers_dot(&source.dot)
@@ -253,7 +253,9 @@ impl<'a> Fold<'a> {
         let void = own.void(entry);
         if is_marker || void.others {
             self.merged.apply_deleted(self.definition, &input, stable);
-        } else if !entry.is_forgotten() && !self.losers.contains(&source.dot) {
+        } else if self.losers.contains(&source.dot) {
+            self.merged.apply_lost(self.definition, &input);
+        } else if !entry.is_forgotten() {
             // A bad event had no effect in the old installation either.
             let _ = self.merged.apply(self.definition, &input, stable, origins);
             let _ = self.ordered.apply(self.definition, &input, stable, origins);

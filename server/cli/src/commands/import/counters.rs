@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use anabranch_core::aggregate::{Action, Definition};
+use anabranch_core::aggregate::{Action, Definition, Ends};
 use anabranch_core::{Context, Dot, retention, rights};
 
 use super::own::{operations, rewrite};
@@ -13,13 +13,12 @@ use crate::history::Entry;
 
 /// Markers of deletions and tombstones, by stream.
 #[derive(Debug, Default)]
-pub struct Markers(HashMap<String, Vec<Marker>>);
+pub struct Markers(HashMap<String, (Vec<Marker>, Ends)>);
 
 #[derive(Debug)]
 struct Marker {
     dot: Dot,
     held: Context,
-    ends_counters: bool,
 }
 
 /// Parts of a `$rights` event that markers have made void.
@@ -58,26 +57,30 @@ impl Markers {
     /// Notes a marker. A tombstone ends counters here, even if it is from a release in which it did not.
     pub fn note(&mut self, entry: &Entry) {
         let Some(source) = &entry.source else { return };
-        let ends_counters = is_marked(entry) || entry.kind == retention::TOMBSTONED;
-        let marker = Marker { dot: source.dot.clone(), held: source.held(), ends_counters };
-        self.0.entry(entry.stream.clone()).or_default().push(marker);
+        let (markers, ends) = self.0.entry(entry.stream.clone()).or_default();
+        if is_marked(entry) || entry.kind == retention::TOMBSTONED {
+            ends.take(source.dot.clone(), &source.held());
+        }
+        markers.push(Marker { dot: source.dot.clone(), held: source.held() });
     }
 
     /// Returns the markers of a stream, each with the events that its region held.
     pub fn of(&self, stream: &str) -> impl Iterator<Item = (&Dot, &Context)> {
-        self.0.get(stream).into_iter().flatten().map(|marker| (&marker.dot, &marker.held))
+        self.0
+            .get(stream)
+            .into_iter()
+            .flat_map(|(markers, _)| markers)
+            .map(|marker| (&marker.dot, &marker.held))
     }
 
     /// Returns the parts of an event that do not count under the last definition of its category.
     pub fn void(&self, entry: &Entry, definition: Option<&Definition>) -> Void {
         let source = entry.source.as_ref().filter(|_| entry.kind == rights::EVENT_TYPE);
-        let Some((source, markers)) = source.zip(self.0.get(&entry.stream)) else {
+        let Some((source, (markers, ends))) = source.zip(self.0.get(&entry.stream)) else {
             return Void::default();
         };
-        let held = source.held();
         let is_deleted = markers.iter().any(|marker| marker.held.covers_dot(&source.dot));
-        let is_ended =
-            markers.iter().any(|marker| marker.ends_counters && !held.covers_dot(&marker.dot));
+        let is_ended = !ends.is_current(&source.held());
         let lacks_counters = definition.is_some_and(|last| !last.has_bounded_counter());
         Void { rights: is_ended || (is_deleted && lacks_counters), others: is_deleted }
     }
