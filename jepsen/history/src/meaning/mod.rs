@@ -67,6 +67,12 @@ impl Event {
         self.origin != other.origin && !self.held(other) && !other.held(self)
     }
 
+    /// Returns the concurrent events of the same request, this one included.
+    fn copies<'a>(&self, all: &'a [Self]) -> Vec<&'a Self> {
+        let is_copy = |other: &&Self| other.rank() == self.rank() || other.is_concurrent(self);
+        all.iter().filter(|other| other.request == self.request).filter(is_copy).collect()
+    }
+
     fn rank(&self) -> (u64, usize, u64) {
         (self.stamp, self.origin, self.seq)
     }
@@ -95,13 +101,19 @@ impl Policy {
         }
     }
 
-    /// Returns true if one of `all` events of the stream beats this one.
+    /// Returns true if one of `all` events of the stream beats this one. The copies of a retry win and lose together.
     pub fn has_lost(self, event: &Event, all: &[Event]) -> bool {
-        let mut rivals = all.iter().filter(|other| other.is_concurrent(event));
+        let own = event.copies(all);
+        let is_apart = |copies: &Vec<&Event>| {
+            copies.iter().all(|copy| own.iter().all(|own| own.is_concurrent(copy)))
+        };
+        let rank = |copies: &Vec<&Event>| copies.iter().map(|copy| copy.rank()).min();
+        let concurrent = all.iter().filter(|other| other.is_concurrent(event));
+        let mut rivals = concurrent.map(|other| other.copies(all)).filter(is_apart);
         match self {
             Self::KeepAll => false,
-            Self::LastWriterWins => rivals.any(|rival| rival.rank() > event.rank()),
-            Self::FirstWriterWins => rivals.any(|rival| rival.rank() < event.rank()),
+            Self::LastWriterWins => rivals.any(|rival| rank(&rival) > rank(&own)),
+            Self::FirstWriterWins => rivals.any(|rival| rank(&rival) < rank(&own)),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::copies::Stored;
-use super::definition::{BadDefinition, Definition};
+use super::definition::{BadDefinition, Definition, Losers};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::declared::{self, Declare, Declared, NoDeclaration};
 use crate::id::Dot;
@@ -115,6 +115,10 @@ fn merged(later: &Definition, earlier: &Definition) -> Option<Definition> {
         for statement in statements.iter().filter(|statement| is_added(statement.field())) {
             both.on.entry(event.clone()).or_default().push(statement.clone());
         }
+    }
+    // A field with acknowledged operations matters more. The commands then warn that losers count.
+    if both.has_bounded_counter() || both.has_ordered() {
+        both.losers.take_if(|losers| *losers == Losers::Ignore);
     }
     // Statements are read again, against all fields.
     (both.fields.len() > later.fields.len()).then(|| Definition::from_json(&both.to_json()).ok())?

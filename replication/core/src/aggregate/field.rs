@@ -70,11 +70,7 @@ impl Field {
                 best.offer(kind.better(), value.clone(), place, stable);
             }
             (Self::Set(set), Action::Set(value)) => set.replace(value.clone(), place, stable),
-            (Self::Set(set), Action::Add(value)) => {
-                // Nothing removes a member of a g-set, so its copies need no records.
-                let may_repeat = place.may_repeat && *kind != Kind::GSet;
-                set.add(value.clone(), &Place { may_repeat, ..place.clone() }, stable);
-            }
+            (Self::Set(set), Action::Add(value)) => set.add(value.clone(), place, stable),
             (Self::Set(set), Action::Remove(value)) => set.remove(value, place),
             (Self::Set(set), Action::Enable) => set.add(Value::Null, place, stable),
             (Self::Set(set), Action::Disable) => set.clear(place),

@@ -353,6 +353,7 @@ async fn append_events(
         earlier.recall(&mut step);
         let void = own.void(&step.entry);
         if void.is_all() {
+            replay.leave_out(&step);
             ended += u64::from(args.appends(&step.entry));
             continue;
         }

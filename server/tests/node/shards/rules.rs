@@ -114,7 +114,7 @@ async fn rules_of_retention_are_set_and_cleared_in_every_shard() {
                 region
                     .retention()
                     .rules()
-                    .map(|(scope, rule)| (scope.clone(), rule))
+                    .map(|(scope, policy)| (scope.clone(), policy.rule))
                     .eq(wanted.clone())
             })
         })

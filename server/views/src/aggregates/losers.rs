@@ -69,9 +69,8 @@ pub(super) fn losers(
     }
     let mut contest = Contest::default();
     each(view.store(), stream, 0..events, |seen| {
-        let Input { dot, stamp, held, kind, payload, .. } = seen.input();
-        if wanted(dot) {
-            contest.take(dot.clone(), stamp, held.clone(), kind, payload);
+        if wanted(&seen.dot) {
+            contest.take(&seen.input());
         }
         true
     })?;

@@ -23,6 +23,7 @@ use super::own::{Fate, Own};
 use super::replay::{Checked, Step};
 use super::{Remarks, TIMEOUT, difference};
 use crate::commands::connect::explain;
+use crate::history::{Entry, Source};
 
 /// Metadata key that marks a correction.
 const CORRECTION_KEY: &str = "$correction";
@@ -91,6 +92,9 @@ pub async fn correct(
         let mut replay = file.replay()?;
         let mut origins = Origins::default();
         while let Some(step) = replay.step()? {
+            if own.void(&step.entry).is_all() {
+                replay.leave_out(&step);
+            }
             if let Some(fold) = folds.get_mut(step.entry.stream.as_str()) {
                 fold.take(&step, own, replay.stable(), &mut origins);
             }
@@ -138,7 +142,7 @@ fn find_losers(
         else {
             continue;
         };
-        contest.take(source.dot.clone(), source.stamp, source.held(), &entry.kind, &entry.payload);
+        contest.take(&input(&entry, source, &source.held()));
         let is_beside = |(marker, held): (&Dot, &Context)| {
             *marker != source.dot
                 && !held.covers_dot(&source.dot)
@@ -161,6 +165,21 @@ fn find_losers(
         }
     }
     Ok(())
+}
+
+/// Returns an event as its old installation has folded it.
+fn input<'a>(entry: &'a Entry, source: &'a Source, held: &'a Context) -> Input<'a> {
+    Input {
+        is_marked: is_marked(entry),
+        dot: &source.dot,
+        stamp: source.stamp,
+        held: held,
+        identity: u128::from_be_bytes(source.identity.0),
+        stream: &entry.stream,
+        kind: &entry.kind,
+        payload: &entry.payload,
+        happened: Happened { unix_ms: Some(entry.unix_ms), region: Some(&entry.region) },
+    }
 }
 
 fn tell(remarks: &mut Remarks, stream: &str, why: &Unequal) {
@@ -239,17 +258,8 @@ impl<'a> Fold<'a> {
             return;
         };
         self.has_subjects |= entry.metadata.contains_key(subject::SUBJECT);
-        let input = Input {
-            is_marked: is_marked(entry),
-            dot: &source.dot,
-            stamp: source.stamp,
-            held: &source.held(),
-            identity: u128::from_be_bytes(source.identity.0),
-            stream: &entry.stream,
-            kind: &entry.kind,
-            payload: &entry.payload,
-            happened: Happened { unix_ms: Some(entry.unix_ms), region: Some(&entry.region) },
-        };
+        let held = source.held();
+        let input = input(entry, source, &held);
         let void = own.void(entry);
         if is_marker || void.others {
             self.merged.apply_deleted(self.definition, &input, stable);

@@ -192,6 +192,13 @@ impl Replay {
         }
     }
 
+    /// Notes that the last step is not appended. Another copy of its request then takes its place.
+    pub fn leave_out(&mut self, Step { entry, is_retry, .. }: &Step) {
+        if let Some(source) = entry.source.as_ref().filter(|_| !is_retry) {
+            self.recent.remove(&(entry.stream.clone(), source.identity));
+        }
+    }
+
     fn forget(&mut self) {
         // A source holds only events of its own shard.
         let mut of_shard = BTreeMap::<_, Context>::new();
