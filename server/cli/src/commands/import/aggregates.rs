@@ -173,7 +173,7 @@ fn input<'a>(entry: &'a Entry, source: &'a Source, held: &'a Context) -> Input<'
         is_marked: is_marked(entry),
         dot: &source.dot,
         stamp: source.stamp,
-        held: held,
+        held,
         identity: u128::from_be_bytes(source.identity.0),
         stream: &entry.stream,
         kind: &entry.kind,
