@@ -27,8 +27,8 @@ use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::{Event, EventRef};
 use crate::id::{Dot, RegionName};
-use crate::retention::is_marker;
 use crate::stamp::Stamp;
+use crate::system::is_marker;
 
 /// Type of the events that change rights.
 pub const EVENT_TYPE: &str = RIGHTS_TYPE;

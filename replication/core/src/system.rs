@@ -3,6 +3,16 @@
 //! Admission, apply, permissions, sharding and import each match [`SystemStream`] without a `_` arm. So a new kind
 //! does not compile until all of them have decided about it.
 
+/// Type of the event that deletes the earlier events of its stream.
+pub const DELETED: &str = "$stream-deleted";
+/// Type of the event that also closes its stream for good.
+pub const TOMBSTONED: &str = "$stream-tombstoned";
+
+/// Returns true if events of this type delete the earlier ones of their stream.
+pub fn is_marker(kind: &str) -> bool {
+    kind == DELETED || kind == TOMBSTONED
+}
+
 /// Kind of a system stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SystemStream<'a> {

@@ -38,13 +38,10 @@ use crate::id::{Dot, Origin, Seq};
 use crate::lww::LwwMap;
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
+pub use crate::system::{DELETED, TOMBSTONED, is_marker};
 use crate::topic::{self, Stated, Topic};
 use crate::{conflict, rights};
 
-/// Type of the event that deletes the earlier events of its stream.
-pub const DELETED: &str = "$stream-deleted";
-/// Type of the event that also closes its stream for good.
-pub const TOMBSTONED: &str = "$stream-tombstoned";
 /// Beginning of the names of the streams with [`Record`]s. The category follows.
 pub const PREFIX: &str = "$retention-";
 /// Beginning of the name of the stream in which KurrentDB's clients keep the settings of a stream.
@@ -57,11 +54,6 @@ pub const RULES_MAX: usize = 10_000;
 /// Returns the stream whose settings `stream` holds, if it holds any.
 pub fn settings_of(stream: &str) -> Option<&str> {
     stream.strip_prefix(SETTINGS_PREFIX).filter(|of| !of.is_empty() && !of.starts_with('$'))
-}
-
-/// Returns true if events of this type delete the earlier ones of their stream.
-pub fn is_marker(kind: &str) -> bool {
-    kind == DELETED || kind == TOMBSTONED
 }
 
 /// Returns true if compaction may replace the event by a stub, once it is deleted. Events from which the store
