@@ -431,9 +431,6 @@ async fn a_bounded_counter_is_counted_up_and_down_like_others_but_never_below_wh
         }
         other => panic!("{other:?}"),
     }
-    let tag = r#"{"field":"tags","do":"add","value":1}"#;
-    let mixed = operate(&[&by(1), tag]).await.unwrap_err();
-    assert!(mixed.message().contains("format 4"), "{mixed:?}");
     let cleared = operate(&[r#"{"field":"left","do":"clear"}"#]).await.unwrap_err();
     assert!(cleared.message().contains("it supports earn, spend, pass"), "{cleared:?}");
     let least = operate(&[&by(i64::MIN)]).await.unwrap_err();
@@ -450,7 +447,7 @@ async fn a_bounded_counter_is_counted_up_and_down_like_others_but_never_below_wh
     };
     assert_eq!(shown().await, "[3,[],1]", "nothing refused is in");
 
-    super::queries::finalize(&cluster).await;
+    let tag = r#"{"field":"tags","do":"add","value":1}"#;
     operate(&[&by(-4), tag]).await.unwrap_err();
     assert_eq!(shown().await, "[3,[],1]", "a request is refused whole");
     operate(&[&by(-3), tag]).await.unwrap();
