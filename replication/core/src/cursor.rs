@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::{Context, Scope};
 use crate::id::{Dot, Seq};
+use crate::limits;
 use crate::limits::SESSION_TOKEN_BYTES;
 use crate::refusal::WriteLost;
 
@@ -92,7 +93,8 @@ impl Cursor {
     ///
     /// Returns `None` if the reads differ in more than their queries, or if these exceed the limits of one query.
     pub fn join(&self, other: &Self) -> Option<Self> {
-        let scope = self.scope().join(other.scope()).filter(|_| self.order == other.order)?;
+        let scope = self.scope().join(other.scope(), limits::QUERY_ITEMS, limits::QUERY_ENTRIES);
+        let scope = scope.filter(|_| self.order == other.order)?;
         let mut given = self.context.given();
         given.merge(&other.context.given());
         let both = Self { order: self.order, context: self.context.meet(&other.context) };

@@ -330,12 +330,15 @@ mod tests {
             condition.after.scope = scope.unwrap();
             condition.fits_cursor()
         };
-        assert!(fits(read("A #x").join(&read("#y")), "A #x|#y"));
-        assert!(!fits(read("A #x").join(&read("#y")), "#x"));
-        assert!(fits(read("A #x").join(&read("")), "#z"));
+        let join = |text, other: Scope| {
+            read(text).join(&other, crate::limits::QUERY_ITEMS, crate::limits::QUERY_ENTRIES)
+        };
+        assert!(fits(join("A #x", read("#y")), "A #x|#y"));
+        assert!(!fits(join("A #x", read("#y")), "#x"));
+        assert!(fits(join("A #x", read("")), "#z"));
         let many = read(&"A|".repeat(crate::limits::QUERY_ITEMS));
         for other in [Scope::default().matching(&query("#y")), read("#y").upcast(), many] {
-            assert_eq!(read("#x").join(&other), None);
+            assert_eq!(join("#x", other), None);
         }
     }
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use super::carrier;
 use crate::codec::{Put, Reader};
 use crate::id::{Origin, ShardId};
-use crate::limits::{QUERY_ENTRIES, QUERY_ITEMS};
 
 /// Region name of the entries, and so the version of their format.
 const CARRIER: &str = "1";
@@ -110,7 +109,7 @@ impl Scope {
         Self(Some(Arc::new(all.copied().collect())))
     }
     /// Returns the scope with the events of both, if they differ only in their queries, and these fit into one.
-    pub(crate) fn join(&self, other: &Self) -> Option<Self> {
+    pub(crate) fn join(&self, other: &Self, items_max: usize, entries_max: usize) -> Option<Self> {
         let parts = |scope: &Self| -> (Vec<_>, Vec<_>) {
             scope.conditions().iter().copied().partition(is_of_query)
         };
@@ -126,7 +125,7 @@ impl Scope {
             query.extend(more);
         }
         let items = query.iter().filter(|one| one.0 == ITEM).count();
-        let fits = items <= QUERY_ITEMS && query.len() - items <= QUERY_ENTRIES;
+        let fits = items <= items_max && query.len() - items <= entries_max;
         all.extend(query);
         fits.then(|| Self((!all.is_empty()).then(|| Arc::new(all))))
     }
