@@ -48,6 +48,10 @@ impl List {
         let (parent, side) = place;
         let name = if side == Side::Right { "after" } else { "before" };
         operation.insert(name.into(), parent.to_string().into());
+        // Events of earlier releases name both neighbours. A deeper one would become the parent.
+        let next = self.tree.following(&parent).filter(|_| side == Side::Right);
+        let next = next.filter(|next| next.depth <= parent.depth);
+        operation.extend(next.map(|next| ("before".into(), next.to_string().into())));
         Ok(())
     }
 

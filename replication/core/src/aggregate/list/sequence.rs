@@ -93,11 +93,11 @@ impl Sequence {
         earlier.sum::<usize>() + within.filter(|slot| self.shows[**slot].is_some()).count()
     }
 
-    /// Returns the slot directly after one that is not the last.
-    pub(super) fn next(&self, slot: usize) -> usize {
+    /// Returns the slot directly after one, unless that is the last.
+    pub(super) fn next(&self, slot: usize) -> Option<usize> {
         let (chunk, at) = self.find(slot);
         let within = self.chunks[chunk].slots.get(at + 1).copied();
-        within.unwrap_or_else(|| self.chunks[self.order[self.rank(chunk) + 1]].slots[0])
+        within.or_else(|| Some(self.chunks[*self.order.get(self.rank(chunk) + 1)?].slots[0]))
     }
 
     /// Returns the slot directly before one that is not the first.

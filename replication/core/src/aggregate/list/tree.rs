@@ -96,9 +96,10 @@ impl Tree {
 
     /// Returns the parent and the side for a new slot directly after `slot`.
     pub(super) fn after(&self, slot: usize) -> (Name, Side) {
-        match self.slots[slot].children[Side::Right as usize][..] {
-            [] => (self.name(slot), Side::Right),
-            _ => (self.name(self.sequence.next(slot)), Side::Left),
+        let has_children = !self.slots[slot].children[Side::Right as usize].is_empty();
+        match self.sequence.next(slot).filter(|_| has_children) {
+            None => (self.name(slot), Side::Right),
+            Some(next) => (self.name(next), Side::Left),
         }
     }
     /// Returns the parent and the side for a new slot directly before `slot`.
@@ -107,6 +108,11 @@ impl Tree {
             [] => (self.name(slot), Side::Left),
             _ => (self.name(self.sequence.previous(slot)), Side::Right),
         }
+    }
+
+    /// Returns the name of the slot directly after one, unless that is the last.
+    pub(super) fn following(&self, name: &Name) -> Option<Name> {
+        self.sequence.next(self.find(name)?).map(|next| self.name(next))
     }
 
     /// Returns the slot with a name. If there is none, adds it as [missing](Link::Missing).
