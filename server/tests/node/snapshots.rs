@@ -190,7 +190,11 @@ async fn a_leader_that_began_from_a_snapshot_checks_conditions_and_the_tags_of_r
         let error = take("seat-2", 3, "a").condition(stale).await.unwrap_err();
         assert_eq!(failed_by(error).as_ref(), Some(&first));
     }
-    take("seat-2", 3, "a").condition(free("a").after(after)).await.unwrap();
+    // Since this cursor, a stream was deleted and purged. No one can tell any more whether its reader had read it.
+    let error = take("seat-2", 3, "a").condition(free("a").after(after)).await.unwrap_err();
+    assert_eq!(error.refusal().unwrap().condition_failed().unwrap().stream, "gone-1");
+    let (_, again) = client.read_query(seat("a")).collect_with_cursor().await.unwrap();
+    take("seat-2", 3, "a").condition(free("a").after(again)).await.unwrap();
     let second = take("seat-3", 4, "b").condition(free("b")).await.expect("the match is purged");
     let retry = take("seat-3", 4, "b").condition(free("b")).await.unwrap();
     assert_eq!(retry.first, second.first);
