@@ -74,7 +74,7 @@ fn check_map(inner: &str, all: &All<'_, '_>, shown: &Json) -> Result<(), String>
     same(&keys.unwrap_or_default(), &right.into())
 }
 
-/// Checks a field that is no map. `saw` tells which additions a removal from a set or a register affects.
+/// Checks a field that is not a map. `saw` tells which additions a removal from a set or a register affects.
 fn check_plain<'a>(
     kind: &str,
     all: &All<'_, 'a>,

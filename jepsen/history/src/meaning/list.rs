@@ -30,7 +30,7 @@ pub(super) fn check<'a>(
     let mut in_doubt: BTreeSet<&str> = edited.filter(|mark| places.is_partial(mark)).collect();
     elements.retain(|mark, _| !in_doubt.contains(&**mark));
     let mut order = Vec::new();
-    for element in shown.as_array().ok_or_else(|| format!("{shown} is no list"))? {
+    for element in shown.as_array().ok_or_else(|| format!("{shown} is not a list"))? {
         let mark = mark_in(&element["id"]).unwrap_or_default();
         if in_doubt.remove(mark) {
             continue;
