@@ -287,6 +287,36 @@ async fn a_damaged_snapshot_is_fetched_from_another_node() {
     region.stop_all().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_with_a_damaged_log_hands_over() {
+    let mut region = Purging::start(3, 3).await;
+    let client = client(&region.configs);
+    for _ in 0..8 {
+        client.append("big-1", event("Big").payload(vec![b'.'; 30 << 10])).await.unwrap();
+    }
+    region.check(2).await;
+    // Memory would hide the damage.
+    region.stop(2).await;
+    region.run(2).await;
+    region.check(2).await;
+    let damaged = region.shard(2);
+    until("it leads", async || {
+        let leading = region.shard(leader(&region.nodes).await);
+        let _ = leading.raft().transfer_leadership(Some(3), SOON).await;
+        damaged.raft().leadership().borrow().ready
+    })
+    .await;
+    let disk = &region.disks[2];
+    let mut segments = files(disk, "shard-0/log".as_ref());
+    segments.retain(|path| path.extension().is_some_and(|it| it == "seg"));
+    segments.sort();
+    disk.flip_bit(&segments[1], 8 * 1_000);
+    assert!((1..damaged.last_index()).any(|index| damaged.read_applied(index, 0).is_err()));
+    until("another node leads", async || leader(&region.nodes).await != 2).await;
+    region.keep_one().await;
+    region.stop_all().await;
+}
+
 /// Returns the files at or below a path.
 fn files(disk: &MemoryDisk, path: &Path) -> Vec<PathBuf> {
     if disk.content(path).is_some() {

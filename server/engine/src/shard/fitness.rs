@@ -40,10 +40,10 @@ pub(super) const WORD: Duration = Duration::from_secs(5);
 /// Distance from the log's last stamp at which a clock counts as far ahead.
 const LEAP: Duration = Duration::from_secs(60);
 
-/// Time for which a clock is doubted before another node is asked to lead.
+/// Time for which a clock is doubted, or a log damaged, before another node is asked to lead.
 const DOUBT: Duration = Duration::from_secs(1);
 /// First and longest pause between two requests to other nodes to lead. The pauses keep leadership from going
-/// round in circles if several nodes have wrong clocks.
+/// round in circles if several nodes have wrong clocks or damaged logs.
 const HAND_OVER_PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(64));
 /// Longest silence of a node that may be asked to lead.
 const ANSWERED: Duration = Duration::from_secs(2);
@@ -221,12 +221,10 @@ impl Watch {
         }
         match checked {
             Ok(()) => {
-                self.hand_over.rest(now.monotonic);
                 self.say(self.ahead(now, last));
                 (Fitness::Fit, time_ms)
             }
             Err(doubted) => {
-                self.hand_over.since.get_or_insert(now.monotonic);
                 self.say_doubted(&doubted);
                 (Fitness::Doubted(doubted), time_ms)
             }
@@ -304,6 +302,16 @@ impl Watch {
         self.said = trouble;
     }
 
+    /// Notes whether another node should lead in this node's place.
+    pub(super) fn want_successor(&mut self, is_wanted: bool) {
+        let now = self.clock.monotonic();
+        if is_wanted {
+            self.hand_over.since.get_or_insert(now);
+        } else {
+            self.hand_over.rest(now);
+        }
+    }
+
     /// Returns the node to ask to lead in this node's place, if it is time to ask.
     pub(super) fn successor(
         &mut self,
@@ -318,9 +326,9 @@ impl Watch {
     }
 }
 
-/// Plan for handing leadership over because of a doubted clock.
+/// Plan for handing leadership over because of a doubted clock or a damaged log.
 struct HandOver {
-    /// Time since which the clock has been doubted.
+    /// Time since which another node should lead.
     since: Option<Duration>,
     /// Earliest time of the next request.
     not_before: Option<Duration>,
@@ -334,7 +342,7 @@ impl HandOver {
         Self { since: None, not_before: None, pause: HAND_OVER_PAUSE.0, asked: None }
     }
 
-    /// Notes that the clock is trusted. A long pause is forgotten only after an equally long time.
+    /// Notes that this node may go on leading. A long pause is forgotten only after an equally long time.
     fn rest(&mut self, now: Duration) {
         self.since = None;
         if self.not_before.is_some_and(|at| at + self.pause < now) {

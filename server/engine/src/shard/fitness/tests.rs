@@ -275,6 +275,7 @@ fn leadership_goes_round_among_the_nodes_that_answer_with_longer_and_longer_paus
     let all_there = || group([Some(0); 4]);
     let two_is_gone = || group([Some(0), Some(9_000), Some(0), None]);
     assert!(matches!(case.fitness(), Fitness::Doubted(_)));
+    case.watch.want_successor(true);
     assert_eq!(case.watch.successor(1, all_there), None, "not at once");
     case.pass(DOUBT);
     assert_eq!(case.watch.successor(1, two_is_gone), Some(3));

@@ -134,11 +134,15 @@ impl Reign {
         self.memory = Memory::Forgetful(Box::new(forgetful));
     }
 
-    /// Asks another node to lead, if this node's clock is doubted and it is time to ask.
+    /// Asks another node to lead, if this node's clock is doubted or its log is damaged, and it is time to ask. A leader
+    /// with a damaged log could not fill the node that is to replace it.
     pub(super) fn hand_over(&mut self, lead: &mut Lead, fitness: &Fitness) {
-        if !matches!(fitness, Fitness::Doubted(_)) {
-            return;
-        }
+        let why = match fitness {
+            Fitness::Doubted(_) => Some("clock doubted"),
+            _ => lead.state.store().damage().map(|_| "log damaged"),
+        };
+        lead.watch.want_successor(why.is_some());
+        let Some(why) = why else { return };
         let raft = lead.raft.clone();
         let own = raft.identity().node().0;
         let Some(to) = lead.watch.successor(own, || raft.status()) else { return };
@@ -146,10 +150,8 @@ impl Reign {
         self.aside.push(
             async move {
                 match raft.transfer_leadership(Some(to), HAND_OVER).await {
-                    Ok(to) => tracing::warn!(%region, to, "handed leadership over: clock doubted"),
-                    Err(error) => {
-                        tracing::warn!(%region, to, %error, "still leading with a doubted clock")
-                    }
+                    Ok(to) => tracing::warn!(%region, to, "handed leadership over: {why}"),
+                    Err(error) => tracing::warn!(%region, to, %error, "still leading: {why}"),
                 }
                 Aside::Done
             }
