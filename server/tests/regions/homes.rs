@@ -9,10 +9,12 @@ use anabranch_core::class::Change;
 use anabranch_core::event::{Event, Request};
 use anabranch_core::rights;
 use anabranch_core::sequencer::{ClassRefused, Expectation, Expected, Submission};
+use anabranch_server::regions::{Goal, Terms};
 use anabranch_server::shard::{AppendError, Appended};
 use tokio::time::{Instant, sleep};
 
 use crate::SOON;
+use crate::parked::change;
 use crate::world::{World, event};
 
 const ASIA: usize = 0;
@@ -181,5 +183,31 @@ async fn a_bounded_counter_stays_above_zero_while_regions_do_not_see_each_other(
     assert_eq!(short(world.ask(EUROPE, spend(1)).await), (1, 0));
     world.heal(US);
     world.converged(7, SOON).await;
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rights_under_a_default_home_are_taken_over_after_the_move_that_the_refusal_names() {
+    let world = World::start(&["asia", "europe", "us"]).await;
+    let counter = rights::Counter { stream: "seats-1".into(), field: "free".into() };
+    world.ask(US, counter.event(Action::Earn(3))).await.unwrap();
+    world.converged(1, SOON).await;
+    let default = Change::Declared { category: "*".into(), home: world.name(EUROPE), epoch: 1 };
+    world.ask(EUROPE, default.event()).await.unwrap();
+    world.strict_soon(EUROPE, "account-1", Expected::NoStream).await;
+    world.converged(3, SOON).await;
+    world.cut_off(US);
+    world.until_hears(ASIA, US, false).await;
+    let remove = || Goal::Seal(Terms { take_rights: true, ..Terms::default() });
+    let refused = change(&world, ASIA, US, remove(), SOON).await.unwrap_err().to_string();
+    assert!(refused.contains("`anabranch homes move '*' asia`"), "{refused}");
+
+    let to = world.name(ASIA);
+    let moved = Change::Released { category: "*".into(), stream: None, from: None, to, epoch: 2 };
+    world.ask(EUROPE, moved.event()).await.unwrap();
+    world.settled(&[ASIA, EUROPE], SOON).await;
+    change(&world, ASIA, US, remove(), SOON).await.unwrap();
+    let asia = world.name(ASIA);
+    assert_eq!(world.shard(ASIA).state().region(|region| region.rights().of(&asia, &counter)), 3);
     world.stop().await;
 }

@@ -1,5 +1,6 @@
 //! Disasters of one region among three. It was cut off before, so the others lack its newest events.
 
+use anabranch_client::{Client, event};
 use anabranch_server::regions::{Goal, Terms};
 use anabranch_sim::cluster::region_name;
 
@@ -65,5 +66,55 @@ fn a_recovered_region_brings_its_events_to_the_others_or_stays_out() {
             assert!(trial.read(OTHERS[0]).unwrap().is_superset(&elsewhere));
         }
         trial.assert_whole(survivor);
+    });
+}
+
+#[test]
+fn a_removal_that_waits_for_compacted_events_of_the_lost_region_says_so() {
+    for_seeds(110..111, |seed| {
+        let mut trial = Trial::start_with(seed, 3, |shape| Shape {
+            nodes: vec![1, 1, 1],
+            shards: None,
+            deletes: true,
+            is_cramped: true,
+            ..shape
+        });
+        let lost = trial.nodes[0];
+        let [behind, relay] = OTHERS;
+        trial.append_some(lost);
+        trial.wait(ELECTION);
+        // This region imports nothing now, but lets the deletion become final.
+        let disk = trial.cluster.seat(behind).storage.disk.clone();
+        disk.set_capacity(Some(disk.used()));
+        trial.ask_region(0, async |client: Client| {
+            for stream in ["gone-1", "kept-1"].into_iter().flat_map(|stream| [stream; 8]) {
+                client.append(stream, event("Big").payload(vec![b'.'; 8 << 10])).await.unwrap();
+            }
+            client.delete("gone-1").await.unwrap();
+        });
+        trial.wait(ELECTION);
+        trial.stop(&[lost]);
+        // Events that wait for the import are lost with the process.
+        trial.stop(&[behind]);
+        disk.set_capacity(None);
+        trial.cluster.restart(behind);
+        trial.wait(4 * ELECTION);
+        let mut ask = |at, goal: Goal| {
+            let before = trial.cluster.journal().text().len();
+            let name = region_name(0).parse().unwrap();
+            trial.cluster.seat(at).regions.send_replace([(name, goal)].into());
+            trial.wait(Duration::from_millis(6_500));
+            trial.cluster.seat(at).regions.send_replace([].into());
+            trial.cluster.journal().text().split_off(before)
+        };
+        let remove = || Goal::Seal(Terms::default());
+
+        let said = ask(relay, remove());
+        assert!(said.contains("events of r1 have not reached r2"), "{said}");
+        let said = ask(behind, remove());
+        assert!(said.contains("`anabranch regions lift r1 --from r3`"), "{said}");
+        ask(behind, Goal::Lift(Some(region_name(2).parse().unwrap())));
+        let said = ask(relay, remove());
+        assert!(said.contains("Changed"), "{said}");
     });
 }

@@ -11,7 +11,7 @@ use super::*;
 const RULES: [(&str, &[usize]); 3] = [("solo", &[0]), ("pair", &[0, 1]), ("away", &[1])];
 
 impl Trial {
-    fn ask_region<T: 'static>(
+    pub(super) fn ask_region<T: 'static>(
         &mut self,
         home: usize,
         ask: impl AsyncFnOnce(Client) -> T + 'static,

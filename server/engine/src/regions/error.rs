@@ -45,13 +45,18 @@ pub enum ChangeError {
     },
     /// Only the home of a counter can append to it.
     #[error(
-        "rights to {stream} are to be taken over, but its home is {home}; move that stream to this region first (docs/model/homes.md)"
+        "rights to {stream} are to be taken over, but its home is {home}; first run `anabranch homes move '{homed}' \
+         {heir}`, or end that home (docs/model/homes.md)"
     )]
     HomedElsewhere {
         /// Stream of the counter.
         stream: String,
         /// Its home.
         home: RegionName,
+        /// The stream itself, or the pattern that gives it a default home. Such a stream cannot move alone.
+        homed: String,
+        /// Region that takes the rights over.
+        heir: RegionName,
     },
     /// No other region has the payloads of some categories.
     #[error(
@@ -89,8 +94,8 @@ pub enum ChangeError {
     /// The guest would bring back events that were reported lost.
     #[error(
         "{region} has taken events from {sealed} that the members gave up; save them with `anabranch export` in \
-         {region}, stop the old nodes of {sealed}, start {region} with empty data directories, and ask \
-         again{caution}"
+         {region}, stop the old nodes of {sealed}, start {region} with empty data directories, and run \
+         `anabranch regions rebuild {region}`{caution}"
     )]
     Revives {
         /// Guest.
@@ -169,7 +174,7 @@ pub enum ChangeError {
     #[error(
         "not decided after {waited:?}, and cancelled: {needed} of the members {members} have to agree (not \
          heard here: {silent}); if they had begun to agree, the change may still be made: `anabranch regions \
-         list` shows it{payloads}"
+         list` shows it{awaited}"
     )]
     Undecided {
         /// Time since the change was asked for.
@@ -180,7 +185,7 @@ pub enum ChangeError {
         members: String,
         /// Members that this region does not hear now.
         silent: String,
-        /// Further clause that names payloads for which a member waits. Empty if none does.
-        payloads: String,
+        /// Further clause that names payloads or events for which a member waits. Empty if none does.
+        awaited: String,
     },
 }

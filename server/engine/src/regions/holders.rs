@@ -141,14 +141,7 @@ impl Procedure<'_> {
             let mut rules = state.residency().ever();
             rules.any(|(_, holders)| holders.contains(self.region) && holders.contains(other))
         };
-        let lacks = |other: &RegionName| {
-            let word = links.to_member(state, other).and_then(|link| link.digest.as_ref());
-            word.is_some_and(|word| {
-                held.beyond(&word.frontier).iter().any(|(life, _)| life.region == *self.region)
-            })
-        };
-        let others = state.members().iter().filter(|it| ![self.own, self.region].contains(it));
-        others.filter(|other| shares(other) && links.hears(state, other) && lacks(other)).collect()
+        self.members_behind(state, links, held).into_iter().filter(|other| shares(other)).collect()
     }
 
     /// Names the members that may wait for payloads of the silent region, and the remedy.

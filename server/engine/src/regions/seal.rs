@@ -2,7 +2,8 @@
 
 use anabranch_core::RegionName;
 use anabranch_core::atlas::members::{Change, Status};
-use anabranch_core::event::Event;
+use anabranch_core::class::is_pattern;
+use anabranch_core::event::{Event, category};
 use anabranch_core::region::Region;
 use futures_util::future::join_all;
 
@@ -95,9 +96,13 @@ impl Procedure<'_> {
         for (counter, _) in state.rights().all(self.region) {
             let home = state.homes().of(&counter.stream).map(|home| &home.region);
             if let Some(home) = home.filter(|home| ![heir, self.region].contains(home)) {
+                let ruling = state.homes().ruling(category(&counter.stream));
+                let pattern = ruling.map(|(name, _)| name).filter(|name| is_pattern(name));
                 return Err(ChangeError::HomedElsewhere {
                     stream: counter.stream.to_string(),
                     home: home.clone(),
+                    homed: pattern.unwrap_or(&counter.stream).to_owned(),
+                    heir: heir.clone(),
                 });
             }
         }

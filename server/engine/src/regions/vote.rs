@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use anabranch_core::RegionName;
 use anabranch_core::atlas::members::Change;
+use anabranch_core::import::Held;
 use anabranch_core::region::Region;
+use anabranch_core::{Context, RegionName};
 use tokio::time::{Instant, timeout_at};
 
 use super::{ChangeError, Deciders, Links, Procedure, listed};
@@ -42,7 +43,7 @@ impl Procedure<'_> {
             let Some(ballot) = ballot else { return Ok(()) };
             let now = Instant::now();
             if now >= self.deadline {
-                let here = self.shard.payloads_problem();
+                let here = self.shard.payloads_problem().or_else(|| self.unsigned());
                 return Err(self.look(|state, links| self.undecided(state, links, here)));
             }
             if now >= ballot_until || asked.after != Some(ballot.after) {
@@ -104,12 +105,49 @@ impl Procedure<'_> {
         }
     }
 
-    /// `here` names the payloads that this region waits for. Votes behind their events cannot be imported.
+    /// Names relayed events that this region takes only once an operator vouches for them.
+    fn unsigned(&self) -> Option<String> {
+        let mut holds = self.shard.holds().into_iter().map(|(_, held)| held);
+        holds.find(|held| matches!(held, Held::Unsigned { .. })).map(|held| held.to_string())
+    }
+
+    /// Names the members that lack events of the silent region. They cannot import the ballot before those.
+    fn awaited_events(&self, state: &Region, links: &Links) -> Option<String> {
+        let region = self.region;
+        let behind = self.members_behind(state, links, state.frontier());
+        (!behind.is_empty() && !links.is_alive(state, region)).then(|| {
+            format!(
+                "the last events of {region} have not reached {}; if that stays so, `anabranch status` there says why",
+                listed(behind)
+            )
+        })
+    }
+
+    /// Returns the other members that answer, and lack events of the region that `held` has.
+    pub(super) fn members_behind<'a>(
+        &self,
+        state: &'a Region,
+        links: &Links,
+        held: &Context,
+    ) -> Vec<&'a RegionName> {
+        let lacks = |other: &RegionName| {
+            let word = links.to_member(state, other).and_then(|link| link.digest.as_ref());
+            word.is_some_and(|word| {
+                held.beyond(&word.frontier).iter().any(|(life, _)| life.region == *self.region)
+            })
+        };
+        let others = state.members().iter().filter(|it| ![self.own, self.region].contains(it));
+        others.filter(|other| links.hears(state, other) && lacks(other)).collect()
+    }
+
+    /// `here` names the payloads or events that this region waits for. Votes behind them cannot be imported.
     fn undecided(&self, state: &Region, links: &Links, here: Option<String>) -> ChangeError {
-        let payloads = here.or_else(|| self.awaited_payloads(state, links));
+        let awaited = here
+            .or_else(|| self.awaited_payloads(state, links))
+            .or_else(|| self.awaited_events(state, links));
         let members = state.membership();
         ChangeError::Undecided {
-            payloads: payloads.map(|problem| format!("; {problem}")).unwrap_or_default(),
+            awaited: awaited.map(|problem| format!("; {problem}")).unwrap_or_default(),
             waited: self.waited(),
             needed: members.majority(),
             silent: listed(self.silent(state, links)),

@@ -346,18 +346,22 @@ impl Inlet {
         importer.lift(region)
     }
 
-    pub(super) fn held(&self) -> Vec<(Origin, String)> {
+    pub(super) fn holds(&self) -> Vec<(Origin, Held)> {
         let importer = self.importer.lock();
         if importer.is_none() {
             return Vec::new();
         }
         let held = importer.iter().flat_map(Importer::held);
         let held: BTreeMap<_, _> =
-            held.map(|(origin, held)| (origin.clone(), told(held))).collect();
+            held.map(|(origin, held)| (origin.clone(), held.clone())).collect();
         drop(importer);
         let reborn = self.about_us.lock().reborn.values().cloned().collect::<Vec<_>>();
-        let not_member = |origin: Origin| (origin.clone(), told(&Held::NotMember { origin }));
+        let not_member = |origin: Origin| (origin.clone(), Held::NotMember { origin });
         reborn.into_iter().map(not_member).chain(held).collect()
+    }
+
+    pub(super) fn held(&self) -> Vec<(Origin, String)> {
+        self.holds().into_iter().map(|(origin, held)| (origin, told(&held))).collect()
     }
 
     /// Returns what is wrong with this region itself, if this node leads and knows it.

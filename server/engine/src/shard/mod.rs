@@ -73,6 +73,7 @@ pub use wishes::Ballot;
 use std::sync::{Arc, Weak};
 
 use anabranch_base::env::Clock;
+use anabranch_core::import::Held;
 use anabranch_core::signing::Scheme;
 use anabranch_core::{Context, Digest, Durations, Origin, RegionName, ShardId};
 use anabranch_gossip::{Gossip, Source};
@@ -208,6 +209,10 @@ impl Shard {
     /// Returns the origins whose bundles are held back now, each with the reason. Only the leader knows them.
     pub fn held(&self) -> Vec<(Origin, String)> {
         self.inner.inlet.held()
+    }
+    /// Returns the same reasons as types.
+    pub fn holds(&self) -> Vec<(Origin, Held)> {
+        self.inner.inlet.holds()
     }
     /// Returns what is wrong, if this node leads: why the region writes no events of its own, or why other
     /// regions do not take in yet what it writes. `None` if all is well.
