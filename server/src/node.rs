@@ -40,7 +40,7 @@ pub use certificates::Certificates;
 pub use error::StartError;
 pub use inherited::{INHERITED_OPEN, looks_inherited};
 pub use recover::{LogEnd, RecoverError, Survivor};
-pub use restore::{Restore, RestoreError, Scope};
+pub use restore::{Copied, Filled, Restore, RestoreError, Scope};
 
 use crate::api::{self, Api};
 use crate::config::ValidConfig;

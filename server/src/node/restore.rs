@@ -3,6 +3,8 @@
 //! The log grows under another name, and is renamed when it is whole. A restore that fails removes what it
 //! wrote. One that is killed leaves an identity without a log, and no node starts with that.
 
+mod fill;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use crate::keys::at_rest::{self, AtRest, AtRestError};
 use crate::raft::restore::{TakeOver, commit_all, nodes_in};
 use crate::shard::ShardConfig;
 use crate::shard::snapshot::{Filling, SnapshotError};
+pub use fill::{Copied, Filled};
 
 /// Folder of the shards' folders until all their logs are whole.
 const UNFINISHED: &str = "restoring";

@@ -2,11 +2,9 @@
 
 use std::path::Path;
 
-use anabranch_backup::Place;
 use anabranch_server::config::ValidConfig;
 use anabranch_server::keys::{FILE, Keys, SavedObject};
 use anabranch_server::node::{Environment, Restore, Scope};
-use futures_util::TryStreamExt;
 
 /// Address of the backups.
 pub const BACKUPS: &str = "/backups";
@@ -28,14 +26,13 @@ pub(super) async fn restore(
         return Ok(false);
     }
     let backup = place.newest_backup().await?;
-    let shards = config.shards();
-    let mut restore = Restore::begin(config, scope, environment).await?;
-    for shard in 0..shards {
-        if shard > 0 {
-            restore.next_shard().await?;
-        }
-        fill(&mut restore, &backup.of_shard(shard)).await?;
+    let mut backups = Vec::new();
+    for place in (0..config.shards()).map(|shard| backup.of_shard(shard)) {
+        let manifest = place.manifest().await?;
+        backups.push((place, manifest));
     }
+    let mut restore = Restore::begin(config, scope, environment).await?;
+    restore.fill(&backups, u64::MAX, |_| Ok(())).await?;
     restore.finish().await?;
     let saved =
         SavedObject { place: storage.backups(SAVED_KEYS)?.child(&region), name: FILE.into() };
@@ -44,22 +41,4 @@ pub(super) async fn restore(
         Keys::restore(&saved.read().await?, (&*disk, Path::new(FILE)), MASTER_KEY.into(), seeds)?;
     }
     Ok(true)
-}
-
-async fn fill(restore: &mut Restore, place: &Place) -> anyhow::Result<()> {
-    let manifest = place.manifest().await?;
-    let (snapshot, entries) = manifest.parts(0);
-    if manifest.begins_at().is_some() {
-        let mut filling = restore.begin_snapshot()?;
-        let mut chunks = place.read_files(snapshot);
-        while let Some(chunk) = chunks.try_next().await? {
-            filling.push(chunk)?;
-        }
-        restore.end_snapshot(filling).await?;
-    }
-    let mut chunks = place.read(entries);
-    while let Some(records) = chunks.try_next().await? {
-        restore.append(records).await?;
-    }
-    Ok(())
 }

@@ -2,14 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use anabranch_backup::{Error, Manifest, Owner, Place, check_continues, newest_stamp};
+use anabranch_backup::{Error, Manifest, Owner, Place, check_continues};
 use anabranch_core::{NodeId, RegionName, Stamp};
 use anabranch_server::config::{Config, Overrides};
 use anabranch_server::env::{Clock, SystemClock};
-use anabranch_server::node::{Environment, Restore, RestoreError, Scope};
+use anabranch_server::node::{Copied, Environment, Filled, Restore, RestoreError, Scope};
 use anabranch_server::utc::utc;
 use anyhow::{Context, Result, anyhow, ensure};
-use futures_util::TryStreamExt;
 
 use super::backup::{Needed, RemoteLog, content, saved_keys, scheduled};
 use super::members::Region;
@@ -89,16 +88,15 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
 
     let mut restore = Restore::begin(config, args.scope, Environment::system()).await?;
-    let mut newest = Stamp::ZERO;
-    let mut left_out = None;
     let needed = Needed::default();
-    for (shard, (place, manifest)) in backups.iter().enumerate() {
-        if shard > 0 {
-            restore.next_shard().await?;
+    let note = |copied: Copied<'_>| match copied {
+        Copied::Snapshot(chunk) => needed.note_snapshot(chunk.clone()),
+        Copied::Records(records) => {
+            needed.note(records);
+            Ok(())
         }
-        let next = fill(&mut restore, place, manifest, until_ms, &mut newest, &needed).await?;
-        left_out = left_out.into_iter().chain(next).min();
-    }
+    };
+    let Filled { newest, left_out } = restore.fill(&backups, until_ms, note).await?;
     if let Some(first) = left_out {
         ensure!(
             newest > Stamp::ZERO,
@@ -197,43 +195,4 @@ async fn check_may_join(
     // The backup does not know the nodes that have joined since.
     ensure!(status.nodes.iter().all(|member| member.node != node), RestoreError::UsedId { node });
     Ok(check_continues(&RemoteLog::open(&region, shard, None).await?, manifest).await?)
-}
-
-/// Writes the snapshot, and all entries before the first one with an event after `until_ms`. Raises `newest` to the stamp of the newest
-/// event. Returns the stamp of the first entry that is left out.
-async fn fill(
-    restore: &mut Restore,
-    place: &Place,
-    manifest: &Manifest,
-    until_ms: u64,
-    newest: &mut Stamp,
-    needed: &Needed,
-) -> Result<Option<Stamp>> {
-    let (snapshot, entries) = manifest.parts(0);
-    if let Some(stamp) = manifest.begins_at() {
-        let mut filling = restore.begin_snapshot()?;
-        let mut chunks = place.read_files(snapshot);
-        while let Some(chunk) = chunks.try_next().await? {
-            needed.note_snapshot(chunk.clone())?;
-            filling.push(chunk)?;
-        }
-        restore.end_snapshot(filling).await?;
-        *newest = stamp.max(*newest);
-    }
-    let mut chunks = place.read(entries);
-    while let Some(mut records) = chunks.try_next().await? {
-        for (nth, record) in records.iter().enumerate() {
-            let Some(stamp) = newest_stamp(record) else { continue };
-            if stamp.unix_ms() > until_ms {
-                records.truncate(nth);
-                needed.note(&records);
-                restore.append(records).await?;
-                return Ok(Some(stamp));
-            }
-            *newest = stamp.max(*newest);
-        }
-        needed.note(&records);
-        restore.append(records).await?;
-    }
-    Ok(None)
 }
