@@ -42,7 +42,13 @@ pub fn check(evidence: &Evidence, logs: &BTreeMap<String, Vec<Stored>>) -> Verdi
         let shards = log.chunk_by(|one, next| one.dot.origin.shard == next.dot.origin.shard);
         let shards = Vec::from_iter(shards.map(streams));
         let is_defined = |streams: &Streams<'_>| settings(streams, "$definition", served).is_some();
-        if !shards.iter().all(is_defined) {
+        let defined = shards.iter().filter(|streams| is_defined(streams)).count();
+        // The repair of a shard may wait for a lost region.
+        let may_differ = !evidence.expectations.hold_back().is_empty();
+        if defined < shards.len() {
+            verdict.check(defined == 0 || may_differ, || {
+                format!("only {defined} shards of {} define {}", served.node, served.category)
+            });
             continue;
         }
         shards.iter().for_each(|streams| check_shard(&mut verdict, served, streams));
@@ -50,8 +56,7 @@ pub fn check(evidence: &Evidence, logs: &BTreeMap<String, Vec<Stored>>) -> Verdi
         let definitions = shards.iter().filter_map(|it| settings(it, "$definition", served));
         let fields = definitions.filter_map(Definition::in_force);
         let fields = BTreeSet::from_iter(fields.map(|it| it.names()));
-        // The repair of a shard may wait for a lost region.
-        verdict.check(fields.len() <= 1 || !evidence.expectations.hold_back().is_empty(), || {
+        verdict.check(fields.len() <= 1 || may_differ, || {
             format!(
                 "the shards of {node} have different fields for {}: {fields:?}",
                 served.category
