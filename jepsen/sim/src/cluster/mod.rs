@@ -133,6 +133,7 @@ impl Cluster {
             let config = config.with_context(|| format!("configure {}", seat.at))?;
             let config = config.with_master_key(self.shape.forgets.then(|| MASTER_KEY.into()));
             seat.configure(config.remembering(self.shape.remembered));
+            seat.sites.get_or_init(|| self.sites(&BTreeSet::new()));
         }
         Ok(())
     }

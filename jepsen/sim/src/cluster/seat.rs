@@ -1,11 +1,12 @@
 //! Seat of a node: everything that outlives its processes, and the process that runs now.
 
-use std::collections::BTreeMap;
+mod operator;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use anabranch_core::signing::Insecure;
 use anabranch_core::{Format, RegionName};
@@ -13,36 +14,19 @@ use anabranch_history::checks::residency::marks::{Medium, Sightings};
 use anabranch_server::config::ValidConfig;
 use anabranch_server::env::Ed25519;
 use anabranch_server::node::{Environment, Node, Scope, Survivor};
-use anabranch_server::raft::Node as Member;
-use anabranch_server::regions::{self, Goal};
+use anabranch_server::regions::Goal;
 use anabranch_workload::liar::Liar;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, timeout};
 
 use super::shape::{NodeAt, region_name};
-use super::{cramped, restore};
+use super::{SimSites, cramped, restore};
 use crate::journal::Journal;
 use crate::world::{Gate, SimClock, SimNet, SimSeeds, SimStorage, Weather, seeds, udp};
-
-/// Longest wait for a change of members. After that the change is requested again.
-const CHANGE_WAIT: Duration = Duration::from_secs(3);
-/// Longest wait for a change of the regions.
-const REGIONS_WAIT: Duration = Duration::from_secs(6);
-/// Pause before an operator asks again for the wanted status of regions.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+pub use operator::Order;
 
 /// One seed in so many has real signatures. They cost time, and no simulated region attacks the algorithm.
 const REAL_SIGNATURES_EVERY: u64 = 16;
-
-/// Order to the process from outside.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Order {
-    /// Stop in an orderly way.
-    Drain,
-    /// If this node is the leader, make these nodes the voters of the region.
-    Voters(BTreeMap<u64, Member>),
-}
 
 /// One node with all its lives. Each process that runs on the node is a life.
 pub struct Seat {
@@ -64,6 +48,10 @@ pub struct Seat {
     pub regions: watch::Sender<BTreeMap<RegionName, Goal>>,
     /// Goals that this node has last reported as reached.
     pub reached: Mutex<BTreeMap<RegionName, Goal>>,
+    /// Learners that this node has refused to admit, because they hold events that the members gave up.
+    pub to_empty: Mutex<BTreeSet<RegionName>>,
+    /// Addresses for the operator's client.
+    pub(super) sites: OnceLock<SimSites>,
     seed: u64,
     weather: Weather,
     journal: Journal,
@@ -145,6 +133,8 @@ impl Seat {
             reads: Mutex::new(Format::NEWEST),
             regions,
             reached: Mutex::default(),
+            to_empty: Mutex::default(),
+            sites: OnceLock::new(),
             seed,
             weather,
             journal,
@@ -279,56 +269,6 @@ impl Seat {
         let (config, life) = self.begin().expect("the node is configured");
         let survivor = Survivor::open(config, &self.environment(life)).await?;
         Ok(survivor.recover(scope).await?)
-    }
-
-    /// Follows orders, and returns when the order is to stop.
-    async fn obey(&self, node: &Node, told: &mut mpsc::UnboundedReceiver<Order>) {
-        while let Some(order) = told.recv().await {
-            let Order::Voters(voters) = order else { return };
-            for shard in node.shards().values() {
-                if !shard.raft().leadership().borrow().ready {
-                    continue;
-                }
-                let changed = shard.raft().change_membership(voters.clone(), CHANGE_WAIT).await;
-                let ids: Vec<u64> = voters.keys().copied().collect();
-                let said = changed.map_or_else(|error| error.to_string(), |()| "done".into());
-                self.journal.note(format!("{} changes voters to {ids:?}: {said}", self.at));
-            }
-        }
-        std::future::pending().await
-    }
-
-    /// Asks for the status of regions that the operator wants, while this node is the leader. Never returns.
-    async fn operate(&self, node: &Node) {
-        let mut wanted = self.regions.subscribe();
-        loop {
-            let regions = wanted.borrow_and_update().clone();
-            for (region, to) in &regions {
-                self.change_region(node, region, to).await;
-            }
-            if regions.is_empty() {
-                // The sender lives as long as the seat, so this is always a change.
-                let _ = wanted.changed().await;
-            } else {
-                // Either the operator wants something else, or it is time to ask again.
-                let _ = timeout(ASK_EVERY, wanted.changed()).await;
-            }
-        }
-    }
-
-    async fn change_region(&self, node: &Node, region: &RegionName, goal: &Goal) {
-        for shard in node.shards().values().filter(|shard| shard.raft().leadership().borrow().ready)
-        {
-            let until = Instant::now() + REGIONS_WAIT;
-            let changed = regions::change(shard, node.gossip(), region, goal, until).await;
-            let is_old = changed.is_ok()
-                && self.reached.lock().insert(region.clone(), goal.clone()).as_ref() == Some(goal);
-            if !is_old {
-                let said =
-                    changed.map_or_else(|error| error.to_string(), |done| format!("{done:?}"));
-                self.journal.note(format!("{} asks for {goal:?} of {region}: {said}", self.at));
-            }
-        }
     }
 
     /// Begins a life, and returns its configuration and its number. `None` if nothing may run here.

@@ -57,6 +57,8 @@ pub struct Nemesis {
     rolled_back: Option<usize>,
     /// Time by which a region should be renewed, the region, and the one where the operator asks.
     renewal: Option<(Duration, usize, usize)>,
+    /// Time at which the faults ended.
+    healed: Option<Duration>,
     tended: Duration,
 }
 
@@ -87,6 +89,7 @@ impl Nemesis {
             copies: BTreeMap::new(),
             rolled_back: None,
             renewal: None,
+            healed: None,
             tended: Duration::ZERO,
         }
     }
@@ -158,6 +161,7 @@ impl Nemesis {
                 self.end(cluster, nth, &self.plan.faults[nth].what.clone());
             }
         }
+        self.healed = Some(cluster.elapsed());
         cluster.weather().calm();
         cluster.set_distances();
         let seats: Vec<_> = cluster.seats().cloned().collect();
@@ -182,7 +186,7 @@ impl Nemesis {
 
     /// Returns true if all nodes of the region are voters. Only then may one of them be lost for good or
     /// leave.
-    fn is_whole(&self, cluster: &Cluster, region: usize) -> bool {
+    pub fn is_whole(&self, cluster: &Cluster, region: usize) -> bool {
         let voters = voters_of(cluster, region);
         voters.len() == cluster.shape().nodes[region]
             && voters == self.wanted(cluster, region)
@@ -491,6 +495,8 @@ impl Nemesis {
 
     fn tend(&mut self, cluster: &mut Cluster) {
         self.help_renewal(cluster);
+        self.rebuild_learner(cluster);
+        self.vouch(cluster);
         self.healing.take_if(|at| self.gone.contains(at) || is_healthy(cluster, *at));
         let seats: Vec<_> = cluster.seats().cloned().collect();
         for seat in &seats {

@@ -4,13 +4,17 @@ use std::time::Duration;
 
 use anabranch_core::RegionName;
 use anabranch_core::atlas::members::{Members, Status};
+use anabranch_core::import::Held;
 use anabranch_server::regions::{Deciders, Goal, Terms};
+use anabranch_server::shard::Shard;
 
-use super::{Kind, Nemesis, leader_of};
-use crate::cluster::{Cluster, NodeAt, region_name};
+use super::{Fault, Kind, Nemesis, What, leader_of};
+use crate::cluster::{Cluster, NodeAt, Order, region_name};
 
 /// Time after the end of all faults for which an operator lets a region try to heal itself.
 const HEALS_WITHIN: Duration = Duration::from_secs(10);
+/// Time after the end of all faults for which an operator lets a region find signed events by itself.
+const VOUCHES_AFTER: Duration = Duration::from_secs(3);
 
 /// Makes an operator in the region `by` ask for a change.
 pub(super) fn begin(cluster: &Cluster, kind: Kind, region: usize, by: usize) {
@@ -55,8 +59,7 @@ impl Nemesis {
         want(cluster, by, region, &goal);
     }
 
-    /// Helps a region that could not heal itself, as the runbook says. One that is restored needs no more than a voucher
-    /// for its own compacted events.
+    /// Helps a region that could not heal itself, as the runbook says.
     pub(super) fn help_renewal(&mut self, cluster: &mut Cluster) {
         let Some((_, region, by)) = self.renewal.take_if(|(at, ..)| *at <= cluster.elapsed())
         else {
@@ -65,13 +68,51 @@ impl Nemesis {
         if is_so(cluster, by, region, &first_goal(cluster, Kind::RenewedRegion, region)) {
             return;
         }
-        if cluster.shape().backs_up {
-            want(cluster, region, region, &Goal::Lift(Some(name_of(by))));
-        }
         if cluster.seat(NodeAt(region, 0)).restored().is_none() {
             let name = region_name(region);
             cluster.journal().note(format!("the data folders of {name} are emptied"));
             self.rebuild(cluster, region);
+        }
+    }
+
+    /// Rebuilds a learner that has taken events which the members gave up, as its refusal says. The plan then has that
+    /// in place of the join.
+    pub(super) fn rebuild_learner(&mut self, cluster: &mut Cluster) {
+        let is_refused =
+            |region| cluster.seats().any(|seat| seat.to_empty.lock().contains(&name_of(region)));
+        let refused = self.plan.active().find_map(|(nth, fault)| match fault.what {
+            What::Operator { kind: Kind::JoinedRegion, region, by } if is_refused(region) => {
+                Some((nth, region, by))
+            }
+            _ => None,
+        });
+        let Some((join, region, by)) = refused.filter(|_| self.healed.is_some()) else { return };
+        let kind = Kind::RenewedRegion;
+        let now = cluster.elapsed();
+        self.plan.faults[join].what = What::Operator { kind, region, by };
+        self.plan.faults.push(Fault { at: now, until: now, what: What::RebuiltRegion(region) });
+        cluster.journal().note(format!("the data folders of {} are emptied", region_name(region)));
+        self.leave_behind(cluster);
+        self.rebuild(cluster, region);
+        begin(cluster, kind, region, by);
+    }
+
+    /// Vouches for a relay where a region holds back what it offers of a lost region, as the runbook says.
+    pub(super) fn vouch(&self, cluster: &Cluster) {
+        if self.healed.is_none_or(|healed| cluster.elapsed() < healed + VOUCHES_AFTER) {
+            return;
+        }
+        let lost = Vec::from_iter(self.plan.lost().into_iter().map(name_of));
+        for seat in cluster.seats() {
+            let holds =
+                seat.with(|node| Vec::from_iter(node.shards().values().flat_map(Shard::holds)));
+            for (_, held) in holds.into_iter().flatten() {
+                if let Held::Unsigned { origin, via } | Held::KeyUnconfirmed { origin, via } = held
+                    && lost.contains(&origin.region)
+                {
+                    seat.order(Order::Vouch { region: origin.region, via });
+                }
+            }
         }
     }
 
@@ -103,11 +144,12 @@ fn want(cluster: &Cluster, by: usize, region: usize, goal: &Goal) {
 
 /// Returns true if the region has the part that the goal names, according to the leader of the region `by`.
 fn is_so(cluster: &Cluster, by: usize, region: usize, goal: &Goal) -> bool {
+    let was_learner = cluster.shape().guests.contains(&region);
     let region = name_of(region);
     let has_part = |members: &Members| match goal {
         Goal::Park(_) => members.status(&region) == Some(Status::Parked),
         Goal::Seal(_) | Goal::Leave(_) => members.status(&region) == Some(Status::Sealed),
-        Goal::Renew(_) => members.was_renewed(&region) && members.has(&region),
+        Goal::Renew(_) => (was_learner || members.was_renewed(&region)) && members.has(&region),
         Goal::StandBy | Goal::SwitchOver => members.is_standby(&region),
         Goal::Return | Goal::Join(_) | Goal::Promote => members.is_active(&region),
         Goal::Sign | Goal::Lift(_) => unreachable!("no fault asks for {goal:?}"),

@@ -103,6 +103,7 @@ pub(super) fn of_operators(
         (None, _) => stage.at_any_time(Kind::LeftRegion),
     }
     stage.another_joins();
+    stage.learner_goes_with_it();
     stage.faults
 }
 
@@ -382,6 +383,31 @@ impl Stage<'_> {
                 What::Operator { kind: Kind::JoinedRegion, region, by: *by },
             );
         }
+    }
+
+    /// Sometimes cuts a learner off together with a region that is sealed alive. So it takes events that the members give up.
+    fn learner_goes_with_it(&mut self) {
+        let [cut, seal, join] = &mut self.faults[..] else { return };
+        let (What::Cut { pairs: cut_pairs, .. }, &What::Operator { region: learner, by, .. }) =
+            (&mut cut.what, &join.what)
+        else {
+            return;
+        };
+        let kinds = [seal.what.kind(), join.what.kind()];
+        if kinds != [Kind::SealedRegion, Kind::JoinedRegion] || self.random.random() {
+            return;
+        }
+        let (apart, members): (Vec<NodeAt>, Vec<NodeAt>) =
+            self.shape.all_nodes().partition(|at| [self.region, learner].contains(&at.0));
+        *cut_pairs = pairs(&apart, &members, true, false);
+        // It is invited before that, by another operator, whose region cannot reach it.
+        let by = members.iter().find(|at| at.0 != by).expect("three founders are left").0;
+        let (at, until) = (CALM_BEFORE - Duration::from_secs(1), cut.until);
+        let what = What::Operator { kind: Kind::JoinedRegion, region: learner, by };
+        *join = Fault { at, until: at, what };
+        let [one, other] = [learner, by].map(|region| Vec::from_iter(self.shape.nodes_of(region)));
+        let pairs = pairs(&one, &other, true, false);
+        self.put(at, until - at, What::Cut { kind: Kind::RegionCut, pairs });
     }
 
     /// The region is cut off, writes on, and returns with events that nobody has seen. Sometimes a second

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anabranch_client::access::{Change, Holder, Rule, Setting};
-use anabranch_client::{Client, From, Login, event};
+use anabranch_client::{Client, From, Login, Refusal, event};
 use anabranch_core::atlas::access::{AUDIT, STREAM};
 use anabranch_history::checks::access::{FORBIDDEN, LATE, WORK};
 use anabranch_workload::Sites;
@@ -30,6 +30,7 @@ struct People {
     sites: SimSites,
     home: usize,
     has_shards: bool,
+    is_learner: bool,
     replaced: Option<NodeAt>,
     random: SmallRng,
     shared: Shared,
@@ -82,6 +83,7 @@ impl People {
             sites: cluster.sites(&Default::default()),
             home,
             has_shards: cluster.shape().shards.is_some(),
+            is_learner: cluster.shape().guests.contains(&home),
             replaced: setup.plan.replaced(),
             random: seeds::rng(seed, &format!("{role} of {home}")),
             shared: setup.shared.clone(),
@@ -120,8 +122,13 @@ impl People {
             sleep(PAUSE).await;
         }
         let is_left = |node: usize| stays && Some(NodeAt(self.home, node)) != self.replaced;
-        for (_, client) in user.iter().enumerate().filter(|(node, _)| is_left(*node)) {
-            while client.append("lobby-1", event(WORK)).await.is_err() {
+        for (node, mut client) in user.into_iter().enumerate().filter(|(node, _)| is_left(*node)) {
+            while let Err(error) = client.append("lobby-1", event(WORK)).await {
+                // A learner may have shown events that the members gave up.
+                if self.is_learner && matches!(error.refusal(), Some(Refusal::WriteLost(_))) {
+                    let login = Some(Login::password(USER, PASSWORD));
+                    client = self.sites.guarded_client(NodeAt(self.home, node), login, node as u64);
+                }
                 sleep(PAUSE).await;
             }
         }

@@ -271,7 +271,7 @@ impl Run {
                 crashes.arm(&self.cluster, is_wanted);
             }
             if is_wanted && self.cluster.shape().is_cramped {
-                self.wear.damage(&mut self.cluster, self.nemesis.plan());
+                self.wear.damage(&mut self.cluster, &self.nemesis);
             }
         }
         Ok(())

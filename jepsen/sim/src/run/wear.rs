@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use crate::cluster::{Cluster, NodeAt, Seat};
-use crate::nemesis::{Kind, Plan, What};
+use crate::nemesis::{Kind, Nemesis, What};
 use crate::world::seeds;
 
 /// Folder within a shard's, ending of the files, and the name under which their damage is counted.
@@ -43,14 +43,15 @@ impl Wear {
     }
 
     /// Flips bits. On a node that is down, also cuts files short and deletes them.
-    pub fn damage(&mut self, cluster: &mut Cluster, plan: &Plan) {
+    pub fn damage(&mut self, cluster: &mut Cluster, nemesis: &Nemesis) {
+        let plan = nemesis.plan();
         // A node must stop if it can read neither a head nor the events behind it.
         let may_lack_events = cluster.shape().archives
             || plan.active().any(|(_, fault)| fault.what.kind() == Kind::RottenBit);
         for seat in cluster.seats().cloned().collect::<Vec<_>>() {
             let purges = cluster.shape().purges_in(seat.at.0);
             let may_lack_events =
-                may_lack_events || (purges && !can_refetch(cluster, plan, seat.at));
+                may_lack_events || (purges && !can_refetch(cluster, nemesis, seat.at));
             let has_snapshot = purges && !seat.storage.snapshot_files().is_empty();
             if has_snapshot && !may_lack_events && seat.serves() && self.random.random_bool(KILLED)
             {
@@ -128,8 +129,13 @@ impl Wear {
 }
 
 /// Returns true for the first node of a region, if the others keep a quorum with whole disks.
-fn can_refetch(cluster: &Cluster, plan: &Plan, NodeAt(region, node): NodeAt) -> bool {
-    let costs_a_voter = plan.active().any(|(_, fault)| {
+fn can_refetch(cluster: &Cluster, nemesis: &Nemesis, at: NodeAt) -> bool {
+    let NodeAt(region, node) = at;
+    // A restored node is the only voter at first.
+    if cluster.seat(at).restored().is_some() && !nemesis.is_whole(cluster, region) {
+        return false;
+    }
+    let costs_a_voter = nemesis.plan().active().any(|(_, fault)| {
         matches!(fault.what, What::Membership(at) | What::LostDisk(at) if at.0 == region)
     });
     node == 0 && cluster.shape().nodes[region] >= 3 + usize::from(costs_a_voter)

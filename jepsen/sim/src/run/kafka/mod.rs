@@ -205,7 +205,10 @@ impl Actor {
             self.create_compacted().await;
         }
         if nth == 0 {
-            self.append_one(0).await;
+            // The category is a topic only once it has an event.
+            while !self.append_one(0).await {
+                self.pause().await;
+            }
             // A late repeat does no harm, because nobody else commits this partition.
             let unused = (CATEGORY.to_owned(), CATEGORY_PARTITIONS - 1);
             let offsets = Table::from([(unused, (0_i64, String::new()))]);
