@@ -76,7 +76,8 @@ fn a_removal_that_waits_for_compacted_events_of_the_lost_region_says_so() {
             nodes: vec![1, 1, 1],
             shards: None,
             deletes: true,
-            is_cramped: true,
+            is_cramped: false,
+            segment_bytes: 64 << 10,
             ..shape
         });
         let lost = trial.nodes[0];
@@ -88,16 +89,15 @@ fn a_removal_that_waits_for_compacted_events_of_the_lost_region_says_so() {
         disk.set_capacity(Some(disk.used()));
         trial.ask_region(0, async |client: Client| {
             for stream in ["gone-1", "kept-1"].into_iter().flat_map(|stream| [stream; 8]) {
-                client.append(stream, event("Big").payload(vec![b'.'; 8 << 10])).await.unwrap();
+                client.append(stream, event("Big").payload(vec![b'.'; 20 << 10])).await.unwrap();
             }
             client.delete("gone-1").await.unwrap();
         });
         trial.wait(ELECTION);
         trial.stop(&[lost]);
-        // Events that wait for the import are lost with the process.
-        trial.stop(&[behind]);
         disk.set_capacity(None);
-        trial.cluster.restart(behind);
+        // Both still have the whole events in memory.
+        trial.restart(&OTHERS);
         trial.wait(4 * ELECTION);
         let mut ask = |at, goal: Goal| {
             let before = trial.cluster.journal().text().len();
