@@ -89,6 +89,13 @@ impl Plan {
         self.active().filter_map(|(_, fault)| fault.what.gives_up()).collect()
     }
 
+    /// Returns the regions with which a cursor may be lost. A learner is emptied if it has taken events that a seal gives up.
+    pub fn unsafe_for_cursors(&self) -> BTreeSet<usize> {
+        let seals = !self.changed_by(Kind::SealedRegion).is_empty();
+        let learners = self.changed_by(Kind::JoinedRegion).into_iter().filter(|_| seals);
+        self.lost().into_iter().chain(learners).collect()
+    }
+
     /// Returns the lost regions that may take acknowledged events with them.
     pub fn lossy(&self) -> BTreeSet<usize> {
         &self.lost() - &self.changed_by(Kind::LeftRegion)

@@ -48,6 +48,7 @@ pub(super) fn clients(setup: &Setup<'_>) -> Program {
     let sites = cluster.sites(&Default::default());
     let has_shards = setup.features.has(Feature::Shards);
     let lost = plan.lost();
+    let subscribes = !plan.unsafe_for_cursors().contains(&home);
     let actor = move |role: &str| {
         let name = format!("{role} of {}", region_name(home));
         let mut random = seeds::rng(seed, &name);
@@ -69,7 +70,7 @@ pub(super) fn clients(setup: &Setup<'_>) -> Program {
         spawn_local(actor("first decider").decide(lost.is_empty()));
         spawn_local(actor("second decider").decide(lost.is_empty()));
         spawn_local(actor("operator").move_homes());
-        if !lost.contains(&home) {
+        if subscribes {
             let global = spawn_local(actor("global subscriber").subscribe(Order::Global));
             actor("regional subscriber").subscribe(Order::Regional).await;
             global.await?;

@@ -44,7 +44,7 @@ pub(in crate::run) fn clients(setup: &Setup<'_>) -> Program {
     let Setup { cluster, plan, home, seed, .. } = *setup;
     let (shared, stages) = (setup.shared.clone(), setup.stages.clone());
     let sites = cluster.sites(&Default::default());
-    let lost = plan.lost();
+    let lost = plan.unsafe_for_cursors();
     let safe: Vec<_> = (0..cluster.shape().regions()).filter(|at| !lost.contains(at)).collect();
     let is_founder = !cluster.shape().guests.contains(&home);
     let meets_damage = plan.active().any(|(_, fault)| fault.what.kind() == Kind::RottenBit);
