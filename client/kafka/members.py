@@ -5,7 +5,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 
 from cluster import SOON, eventually
-from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from librdkafka import Record, checked
 
 
@@ -39,9 +39,16 @@ class Group:
             member.commits.put(None)
         for member in members:
             member.thread.join(SOON)
-        self.members = [member for member in self.members if member not in members]
-        for member in members:
+            assert not member.thread.is_alive(), f"a member of {self.name} does not stop"
             member.raise_failure()
+        # The first to close begins a rebalance. If librdkafka has heard of one, `close` leaves the group before it
+        # calls `on_revoke`, and the commit there fails with any broker. So the others commit beforehand.
+        for member in members[1:]:
+            member.commit()
+            member.owned = set()
+        for member in members:
+            member.consumer.close()
+        self.members = [member for member in self.members if member not in members]
 
     def wait(self, what, happened):
         def check():
@@ -91,7 +98,9 @@ class Member:
             while self.follow_orders():
                 if (message := self.consumer.poll(0.1)) is not None:
                     self.handle(message)
-            self.consumer.close()
+        except KafkaError as failure:
+            # It can be raised, but it is no `BaseException`.
+            self.failure = KafkaException(failure)
         except BaseException as failure:
             self.failure = failure
 
