@@ -170,6 +170,9 @@ pub struct Subscribed {
     /// received them again afterwards.
     #[serde(with = "text::deliveries")]
     pub forgotten: Vec<(u64, Dot)>,
+    /// Events that a region must hold to continue at its last cursor.
+    #[serde(default, with = "text")]
+    pub needs: Context,
     /// Number of times that the subscriber took its cursor to another region.
     pub moves: u32,
     /// Errors that a subscription should never see.

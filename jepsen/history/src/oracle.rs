@@ -1,7 +1,8 @@
 //! Tells all checkers which events a reader may rightly miss, or get without their content.
 //!
 //! The answers follow from the deletions and labels in a log that was never purged. They do not depend on what a
-//! node believes to be deleted. Without such a log, every reader must get every event.
+//! node believes to be deleted. Without such a log, every reader must get every event. Only for a deletion that was lost
+//! with its region, and is in no log any more, the oracle takes the word of that region.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -9,19 +10,23 @@ use std::ops::RangeInclusive;
 use anabranch_core::retention::is_marker;
 use anabranch_core::sequencer::Expected;
 use anabranch_core::system::SystemStream;
-use anabranch_core::{Dot, EventId, Origin};
+use anabranch_core::{Context, Dot, EventId, Origin};
 
 use crate::checks::deletion::deleted_by;
 use crate::evidence::Seen;
 use crate::reports::Reports;
 
 /// Facts about deleted, purged, forbidden and withheld events.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Oracle<'a> {
     /// Numbers of the events that may be absent.
     absent: BTreeMap<&'a Origin, BTreeSet<u64>>,
     /// Streams of these events.
     holed: BTreeSet<&'a str>,
+    /// Events that have survived, if a log tells.
+    survived: Option<Context>,
+    /// Events that a lost region had deleted.
+    lost_deletions: &'a [Dot],
     records: BTreeSet<&'a Dot>,
     without_content: BTreeSet<&'a Dot>,
     /// Events that KurrentDB's clients sent again without an expectation.
@@ -61,6 +66,9 @@ impl<'a> Oracle<'a> {
             oracle.absent.entry(&one.dot.origin).or_default().insert(one.dot.seq.0);
             oracle.holed.insert(&one.event.stream);
         }
+        let seqs = log.iter().map(|one| (one.dot.origin.clone(), one.dot.seq));
+        oracle.survived = (!log.is_empty()).then(|| seqs.collect());
+        oracle.lost_deletions = &reports.lost_deletions;
         oracle.records = records().map(|one| &one.dot).collect();
         let without_content = log.iter().filter(|one| {
             one.event.holders().is_some()
@@ -71,6 +79,20 @@ impl<'a> Oracle<'a> {
         let resent = appends.filter(|sent| sent.tries > 1 && sent.expected == Expected::Any);
         oracle.resent = resent.flat_map(|sent| &sent.ids).copied().collect();
         oracle
+    }
+
+    /// Returns the oracle for a reader whose cursor was lost with a region. It may also miss what that region had deleted.
+    pub fn with_lost_deletions(&self) -> Self {
+        let mut oracle = self.clone();
+        for dot in self.lost_deletions {
+            oracle.absent.entry(&dot.origin).or_default().insert(dot.seq.0);
+        }
+        oracle
+    }
+
+    /// Returns true unless the log has all of these events.
+    pub fn may_have_lost(&self, events: &Context) -> bool {
+        self.survived.as_ref().is_none_or(|survived| !survived.covers(events))
     }
 
     /// Returns true if only its id tells a retry of the event from a new one. That works within the deduplication window.

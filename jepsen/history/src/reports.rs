@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anabranch_core::Dot;
 use anabranch_core::atlas::access::Access;
 
 use crate::checks::access::Met;
@@ -20,6 +21,8 @@ use crate::checks::shards::Lived;
 pub struct Reports {
     /// Logs of the nodes that never purge, with the deleted events.
     pub logs: BTreeMap<String, Vec<Stored>>,
+    /// Events of these logs that a lost region had deleted.
+    pub lost_deletions: Vec<Dot>,
     /// The one region that never purges, if the others do.
     pub reference: Option<String>,
     /// Beginnings of the names of the streams that are written without a ledger.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anabranch_client::{
-    Client, Code, Cursor, Dot, Event, Filter, From, Message, Order, Place, Read, ReadError,
-    Subscribe, Subscription,
+    Client, Code, Context, Cursor, Dot, Event, Filter, From, Message, Order, Place, Read,
+    ReadError, Subscribe, Subscription,
 };
 use anabranch_core::retention::DELETED;
 use anabranch_history::content::KIND;
@@ -85,6 +85,7 @@ pub(crate) async fn run(home: Home, nth: u32, goal: watch::Receiver<Option<Goal>
         complete: false,
         events: Vec::new(),
         forgotten: Vec::new(),
+        needs: Context::new(),
         moves: 0,
         problems: Vec::new(),
     };
@@ -254,6 +255,7 @@ impl Subscriber {
 
     fn keep(&mut self, subscription: &Subscription) {
         if let Some(cursor) = subscription.cursor() {
+            self.given.needs = cursor.context.given();
             self.kept = (cursor.encode().to_vec(), self.given.events.len());
         }
     }

@@ -5,9 +5,8 @@
 //! subscriber must receive exactly the final order (of its category), position by position. In regional order,
 //! it must receive every event once, the events of each origin in their order, and no event before its causes.
 //!
-//! It cannot see: whether a category's subscriber misses anything after the loss of a region where it had
-//! been, because its cursor may cover events that no region holds any more. Nor whether a subscriber that
-//! fell behind was told so. Nor the positions of regional subscribers, which differ between regions.
+//! It cannot see: whether a subscriber that fell behind was told so. Nor the positions of regional subscribers, which
+//! differ between regions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +15,7 @@ use anabranch_client::{Dot, Order, Origin};
 use super::{Broken, Verdict};
 use crate::case::Case;
 use crate::evidence::{Seen, Subscribed};
+use crate::oracle::Oracle;
 
 /// Compares the events that every subscriber received with the events that the regions show.
 pub fn check(case: &Case<'_>) -> Verdict {
@@ -23,27 +23,43 @@ pub fn check(case: &Case<'_>) -> Verdict {
     let mut verdict = Verdict::new("cursor", law);
     let longest = case.evidence.regions.values().max_by_key(|read| read.global.len());
     let Some(longest) = longest else { return verdict };
+    let before_loss = case.oracle.with_lost_deletions();
     for given in &case.evidence.subscribed {
         let lost = !case.evidence.expectations.forgetful().is_empty();
         for problem in &given.problems {
             verdict.check(lost, || format!("{}: {problem}", given.name));
         }
+        // A cursor that has passed a lost deletion must not go on to the end as if nothing had happened.
+        let has_gone_on = given.complete && !is_stranded(case, given);
+        let oracle = if has_gone_on { &case.oracle } else { &before_loss };
         match given.order {
-            Order::Global => check_global(&mut verdict, case, given, &longest.global),
-            Order::Regional => check_regional(&mut verdict, case, given),
+            Order::Global => check_global(&mut verdict, case, oracle, given, &longest.global),
+            Order::Regional => check_regional(&mut verdict, case, oracle, given),
         }
     }
     verdict
 }
 
-fn is_due(case: &Case<'_>, given: &Subscribed, seen: &Seen) -> bool {
-    given.wants(&seen.stream) && !case.oracle.may_be_absent(&seen.dot)
+/// Returns true if the cursor was refused after the loss of a region, or needs events that were lost with it.
+fn is_stranded(case: &Case<'_>, given: &Subscribed) -> bool {
+    !case.evidence.expectations.forgetful().is_empty()
+        && (!given.problems.is_empty() || case.oracle.may_have_lost(&given.needs))
 }
 
-fn check_global(verdict: &mut Verdict, case: &Case<'_>, given: &Subscribed, order: &[Seen]) {
+fn is_due(oracle: &Oracle<'_>, given: &Subscribed, seen: &Seen) -> bool {
+    given.wants(&seen.stream) && !oracle.may_be_absent(&seen.dot)
+}
+
+fn check_global(
+    verdict: &mut Verdict,
+    case: &Case<'_>,
+    oracle: &Oracle<'_>,
+    given: &Subscribed,
+    order: &[Seen],
+) {
     let name = &given.name;
-    let wanted: Vec<&Seen> = order.iter().filter(|seen| is_due(case, given, seen)).collect();
-    let received = || given.events.iter().filter(|(_, dot)| !case.oracle.may_be_absent(dot));
+    let wanted: Vec<&Seen> = order.iter().filter(|seen| is_due(oracle, given, seen)).collect();
+    let received = || given.events.iter().filter(|(_, dot)| !oracle.may_be_absent(dot));
     let is_in_order = given.events.is_sorted_by(|one, next| one.0 < next.0);
     verdict.check(is_in_order, || format!("{name} received a position twice, or out of order"));
     // The global order waits for a lost region. The other regions may not have ordered equally many events.
@@ -72,7 +88,7 @@ fn check_global(verdict: &mut Verdict, case: &Case<'_>, given: &Subscribed, orde
     });
 }
 
-fn check_regional(verdict: &mut Verdict, case: &Case<'_>, given: &Subscribed) {
+fn check_regional(verdict: &mut Verdict, case: &Case<'_>, oracle: &Oracle<'_>, given: &Subscribed) {
     let name = &given.name;
     let mut heads: BTreeMap<&Origin, u64> = BTreeMap::new();
     let mut held = vec![0; case.origins.len()];
@@ -85,10 +101,10 @@ fn check_regional(verdict: &mut Verdict, case: &Case<'_>, given: &Subscribed) {
         let before = *head;
         *head = before.max(dot.seq.0);
         // No log tells any more which events of a lost branch were deleted or forbidden.
-        let may_skip = forgetful.contains(dot.origin.region.as_str()) && case.oracle.has_holes();
+        let may_skip = forgetful.contains(dot.origin.region.as_str()) && oracle.has_holes();
         let next = match given.category {
             None if may_skip => dot.seq.0 > before,
-            None => (before + 1..=case.oracle.next_due(&dot.origin, before)).contains(&dot.seq.0),
+            None => (before + 1..=oracle.next_due(&dot.origin, before)).contains(&dot.seq.0),
             Some(_) => dot.seq.0 > before,
         };
         verdict.check(next, || broken(format!("right after number {before} of the same origin")));
@@ -112,7 +128,7 @@ fn check_regional(verdict: &mut Verdict, case: &Case<'_>, given: &Subscribed) {
             && let Some(causes) = case.causes(dot)
         {
             let missing = (0..held.len())
-                .find(|at| case.oracle.next_due(case.origins[*at], held[*at]) <= causes[*at]);
+                .find(|at| oracle.next_due(case.origins[*at], held[*at]) <= causes[*at]);
             verdict.check(missing.is_none(), || {
                 let at = missing.unwrap_or_default();
                 broken(format!("before its cause {}:{}", case.origins[at], causes[at]))
@@ -121,22 +137,19 @@ fn check_regional(verdict: &mut Verdict, case: &Case<'_>, given: &Subscribed) {
     }
     let Some(read) = case.evidence.regions.values().next() else { return };
     let all: BTreeSet<&Dot> = given.events.iter().map(|(_, dot)| dot).collect();
-    let wanted = read.regional.iter().filter(|seen| is_due(case, given, seen));
+    let wanted = read.regional.iter().filter(|seen| is_due(oracle, given, seen));
     let missed: Vec<&Dot> = wanted.map(|seen| &seen.dot).filter(|dot| !all.contains(dot)).collect();
-    // A subscriber may have received events that were then lost with their region. It cannot continue in
-    // another region, because the others will never hold these events. For a subscriber of a category, it is
-    // not known which such events its cursor has passed.
-    let unseen =
-        || all.iter().any(|dot| case.seen(dot).is_none() && !case.oracle.may_be_absent(dot));
-    // A cursor also depends on the deletions that it has passed, and these may be lost.
-    let has_lost_a_deletion = case.oracle.has_holes() && !given.problems.is_empty();
-    let stranded =
-        !forgetful.is_empty() && (given.category.is_some() || unseen() || has_lost_a_deletion);
+    // A cursor depends on the events that the subscriber has received, and on the deletions that have hidden others from it.
+    // If one of these is lost, the other regions refuse the cursor, or wait for the lost one.
+    let unseen = || all.iter().any(|dot| case.seen(dot).is_none() && !oracle.may_be_absent(dot));
+    let may_depend = given.category.is_some() || oracle.has_holes() || unseen();
+    let stranded = may_depend && is_stranded(case, given);
     verdict.check(!given.complete || stranded || missed.is_empty(), || {
         let some = &missed[..missed.len().min(3)];
         let words = format!(
-            "{name} did not receive {} events, for example {some:?}; its last error: {:?}",
+            "{name} did not receive {} events, for example {some:?}; it needs {}; its last error: {:?}",
             missed.len(),
+            given.needs,
             given.problems.last()
         );
         some.iter().fold(Broken::new(words), |broken, dot| broken.dot(dot).ops(case.op_of(dot)))
@@ -145,8 +158,11 @@ fn check_regional(verdict: &mut Verdict, case: &Case<'_>, given: &Subscribed) {
 
 #[cfg(test)]
 mod tests {
+    use anabranch_core::{Event, Seq};
+
     use super::*;
-    use crate::checks::testing::{judge, sound};
+    use crate::checks::testing::{judge, sound, stored};
+    use crate::reports::Reports;
 
     #[test]
     fn gaps_repeats_and_problems_are_found() {
@@ -193,6 +209,42 @@ mod tests {
         assert!(before > 0, "it received events of another category");
         evidence.expectations.lost.insert("eu".into());
         assert_eq!(judge(check, &evidence).broken, 0, "{:?}", judge(check, &evidence).words);
+    }
+
+    #[test]
+    fn a_lost_deletion_explains_only_its_events_and_only_for_a_subscriber_that_stopped() {
+        for at in 0..sound().subscribed.len() {
+            let holds = |deleted: usize, complete: bool| {
+                let mut evidence = sound();
+                let given = &mut evidence.subscribed[at];
+                let lost_deletions = vec![given.events[deleted].1.clone()];
+                given.events.remove(0);
+                given.complete = complete;
+                let reports = Reports { lost_deletions, ..Reports::default() };
+                check(&Case::with_reports(&evidence, &reports)).holds()
+            };
+            assert!(holds(0, false), "subscriber {at}");
+            assert!(!holds(0, true), "subscriber {at} went on");
+            assert!(!holds(2, false), "subscriber {at} misses another event");
+        }
+    }
+
+    #[test]
+    fn a_subscriber_may_stop_only_if_its_cursor_needs_a_lost_event() {
+        let holds = |needed: u64| {
+            let mut evidence = sound();
+            evidence.expectations.lost.insert("asia".into());
+            let first = evidence.regions["eu"].regional[0].clone();
+            let given = &mut evidence.subscribed[1];
+            given.category = Some("b".into());
+            given.events.clear();
+            given.needs.advance(&first.dot.origin, Seq(needed));
+            let event = Event::bare("a-1".into(), "Noted", Default::default());
+            let logs = [("eu".to_owned(), vec![stored(&first, event)])].into();
+            check(&Case::with_reports(&evidence, &Reports { logs, ..Reports::default() })).holds()
+        };
+        assert!(holds(2));
+        assert!(!holds(1), "the log has all that it needs");
     }
 
     #[test]

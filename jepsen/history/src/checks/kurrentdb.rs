@@ -182,11 +182,10 @@ fn check_subscription(
 
 #[cfg(test)]
 mod tests {
-    use anabranch_core::bundle::BundleHeader;
-    use anabranch_core::{Bundle, Chain, Context, Event, Request};
+    use anabranch_core::Event;
 
     use super::*;
-    use crate::checks::testing::sound;
+    use crate::checks::testing::{self, sound};
 
     const STREAM: &str = "wallet-1";
 
@@ -195,32 +194,9 @@ mod tests {
     }
 
     fn stored(nth: u8) -> Stored {
-        let seen = sound().regions["eu"].regional[usize::from(nth)].clone();
-        let header = BundleHeader {
-            origin: seen.dot.origin.clone(),
-            first: seen.dot.seq,
-            events: 1,
-            stamp: seen.stamp,
-            context: Context::new(),
-            prev: Chain::START,
-        };
-        let events = vec![Event {
-            stream: STREAM.into(),
-            id: Some(id(nth)),
-            kind: "Paid".into(),
-            metadata: Default::default(),
-            payload: Default::default(),
-        }];
-        let event = Bundle::build(header, &[Request { producer: None, events }]).events().remove(0);
-        let held = Context::new();
-        Stored {
-            dot: seen.dot,
-            stamp: seen.stamp,
-            held,
-            event,
-            is_deleted: false,
-            is_closed: false,
-        }
+        let event =
+            Event { id: Some(id(nth)), ..Event::bare(STREAM.into(), "Paid", Default::default()) };
+        testing::stored(&sound().regions["eu"].regional[usize::from(nth)], event)
     }
 
     /// Judges one append of two events and its subscriber, after a change.

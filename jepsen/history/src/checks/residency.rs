@@ -17,12 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anabranch_client::{Context, Dot, Event};
 use anabranch_core::event::category;
 use anabranch_core::residency::{Holders, Rule, WITHHELD, stream_of};
-use anabranch_core::system::is_marker;
 
 use super::Verdict;
 use super::deletion::Stored;
 use super::purging::{Readings, Shown};
 use crate::evidence::Expectations;
+use crate::oracle::Oracle;
 use marks::{Medium, Sightings};
 
 /// Type of the events with marked payloads.
@@ -93,6 +93,7 @@ pub struct Custody {
 /// Checks the experiences, the last reads of all nodes and the sightings against a whole `log`.
 pub fn check(
     expectations: &Expectations,
+    oracle: &Oracle<'_>,
     log: &[Stored],
     readings: &Readings,
     custody: &Custody,
@@ -143,15 +144,12 @@ pub fn check(
             });
         }
     }
+    let before_loss = oracle.with_lost_deletions();
     for Tour { category: name, events, passed } in &custody.tours {
-        // The log lacks a deletion that was lost with its region. The reader has seen it there.
-        let is_lost = |dot: &Dot| truth.may_be_lost(dot) && log.iter().all(|one| one.dot != *dot);
-        let deletions = events.iter().filter(|it| is_marker(&it.kind) && is_lost(&it.dot));
-        let deleted = BTreeSet::from_iter(deletions.map(|marker| marker.stream.as_str()));
         truth.check_consumer(&mut verdict, "a reader that needs payloads", events, |one| {
             category(&one.event.stream) == name
                 && passed.covers_dot(&one.dot)
-                && !deleted.contains(one.event.stream.as_str())
+                && !before_loss.may_be_absent(&one.dot)
         });
     }
     truth.check_consumer(&mut verdict, "a consumer group", &custody.delivered, |one| {

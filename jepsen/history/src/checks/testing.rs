@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anabranch_client::{Context, Dot, Expect, Order, Origin, ProducerId, ProducerTag, Stamp};
-use anabranch_core::{Incarnation, RegionName, Seq, ShardId};
+use anabranch_core::bundle::BundleHeader;
+use anabranch_core::{Bundle, Chain, Event, Incarnation, RegionName, Request, Seq, ShardId};
 
 use super::Check;
+use super::deletion::Stored;
 use crate::case::Case;
 use crate::content::{Mark, Name};
 use crate::evidence::{
@@ -51,6 +53,7 @@ pub(crate) fn sound() -> Evidence {
         complete: true,
         events: events.clone(),
         forgotten: Vec::new(),
+        needs: Context::new(),
         moves: 1,
         problems: Vec::new(),
     });
@@ -245,4 +248,20 @@ fn print() -> Print {
         global_position: 6,
         global_chain: vec![3; 32].into(),
     }
+}
+
+/// Returns `event` as a log holds it in the place of `seen`.
+pub(crate) fn stored(seen: &Seen, event: Event) -> Stored {
+    let Seen { dot, stamp, .. } = seen.clone();
+    let header = BundleHeader {
+        origin: dot.origin.clone(),
+        first: dot.seq,
+        events: 1,
+        stamp,
+        context: Context::new(),
+        prev: Chain::START,
+    };
+    let request = Request { producer: None, events: vec![event] };
+    let event = Bundle::build(header, &[request]).events().remove(0);
+    Stored { dot, stamp, held: Context::new(), event, is_deleted: false, is_closed: false }
 }

@@ -162,6 +162,7 @@ fn subscribed(name: String, order: Order, events: Vec<(u64, Dot)>) -> Subscribed
         complete: true,
         events,
         forgotten: Vec::new(),
+        needs: Default::default(),
         moves: 40,
         problems: Vec::new(),
     }

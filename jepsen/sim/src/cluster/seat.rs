@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use anabranch_core::retention::Deleted;
 use anabranch_core::signing::Insecure;
 use anabranch_core::{Format, RegionName};
 use anabranch_history::checks::residency::marks::{Medium, Sightings};
@@ -15,6 +16,7 @@ use anabranch_server::config::ValidConfig;
 use anabranch_server::env::Ed25519;
 use anabranch_server::node::{Environment, Node, Scope, Survivor};
 use anabranch_server::regions::Goal;
+use anabranch_server::shard::Shard;
 use anabranch_workload::liar::Liar;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -78,6 +80,8 @@ struct Sitting {
     ended: Option<String>,
     /// Reasons of all processes that exited by themselves.
     deaths: Vec<String>,
+    /// Events that each process had deleted at its end, by shard.
+    deleted: Vec<Deleted>,
 }
 
 /// Everything that a new seat needs.
@@ -186,6 +190,10 @@ impl Seat {
     pub fn deaths(&self) -> Vec<String> {
         self.sitting.lock().deaths.clone()
     }
+    /// Returns the events that the ended processes had deleted.
+    pub fn deleted(&self) -> Vec<Deleted> {
+        self.sitting.lock().deleted.clone()
+    }
     /// Returns the number of processes so far.
     pub fn lives(&self) -> u32 {
         self.sitting.lock().lives
@@ -204,7 +212,9 @@ impl Seat {
             sitting.orders = None;
             sitting.node.take()
         };
-        if node.is_some() {
+        if let Some(node) = &node {
+            let of = |shard: &Shard| shard.state().region(|it| it.retention().deleted().clone());
+            self.sitting.lock().deleted.extend(node.shards().values().map(of));
             self.journal.change(self.at, false);
         }
         drop(node);

@@ -222,6 +222,7 @@ impl Run {
                 features: &features,
                 plan: &plan,
                 seed: settings.seed,
+                lasts: settings.lasts,
                 home,
                 shared: shared.clone(),
                 stages: stages.clone(),

@@ -47,6 +47,13 @@ impl Run {
         reports.logs = observe::logs(&self.cluster, |node| {
             is_left(node) && reference.as_ref().is_none_or(|region| node.starts_with(region))
         });
+        let lost = self.nemesis.plan().lost();
+        let seats = self.cluster.seats().filter(|seat| lost.contains(&seat.at.0));
+        let deleted = Vec::from_iter(seats.flat_map(|seat| seat.deleted()));
+        let lost_deletions = reports.log().iter().filter(|one| {
+            deleted.iter().any(|it| it.has(&one.event.stream, &one.dot.origin, one.dot.seq))
+        });
+        reports.lost_deletions = lost_deletions.map(|one| one.dot.clone()).collect();
         reports.reference = reference;
         reports.unrecorded =
             workloads::of(&self.features).flat_map(|it| it.streams).copied().collect();

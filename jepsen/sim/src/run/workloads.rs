@@ -1,5 +1,7 @@
 //! The list of workloads. A feature that needs clients has one entry here.
 
+use std::time::Duration;
+
 use anabranch_history::Reports;
 use anabranch_history::checks::{self, residency::PREPARES};
 use anabranch_workload::{Mix, Plan as Work, Reach};
@@ -22,6 +24,8 @@ pub(super) struct Setup<'a> {
     pub features: &'a Features,
     pub plan: &'a Plan,
     pub seed: u64,
+    /// Time at which the faults end.
+    pub lasts: Duration,
     /// Number of the region.
     pub home: usize,
     pub shared: Shared,

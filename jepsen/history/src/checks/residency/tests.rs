@@ -90,9 +90,16 @@ fn judge(change: impl FnOnce(&mut Story)) -> String {
         story.sightings.search("ch", medium, &payload);
     }
     change(&mut story);
-    check(&story.expectations, &story.log, &story.readings, &story.custody, &story.sightings)
-        .words
-        .join("; ")
+    check(
+        &story.expectations,
+        &Oracle::default(),
+        &story.log,
+        &story.readings,
+        &story.custody,
+        &story.sightings,
+    )
+    .words
+    .join("; ")
 }
 
 #[track_caller]

@@ -87,10 +87,22 @@ impl Seat {
     /// Asks in all shards that this node leads at the same time, as the command does.
     async fn change_region(&self, node: &Node, region: &RegionName, goal: &Goal) {
         let led = node.shards().values().filter(|shard| shard.raft().leadership().borrow().ready);
-        join_all(led.map(|shard| self.change_in(node, shard, region, goal))).await;
+        let change = async |shard| {
+            if self.change_in(node, shard, region, goal).await {
+                self.change_in(node, shard, region, goal).await;
+            }
+        };
+        join_all(led.map(&change)).await;
     }
 
-    async fn change_in(&self, node: &Node, shard: &Shard, region: &RegionName, goal: &Goal) {
+    /// Returns true if the change was refused, and the operator has followed the remedy.
+    async fn change_in(
+        &self,
+        node: &Node,
+        shard: &Shard,
+        region: &RegionName,
+        goal: &Goal,
+    ) -> bool {
         let until = Instant::now() + REGIONS_WAIT;
         let changed = regions::change(shard, node.gossip(), region, goal, until).await;
         // A voucher must not replace the goal that was reached for the same region.
@@ -105,10 +117,12 @@ impl Seat {
         match changed {
             Err(ChangeError::HomedElsewhere { homed, heir, .. }) => {
                 self.fetch_home(&homed, &heir).await;
+                return true;
             }
             Err(ChangeError::Revives { region, .. }) => drop(self.to_empty.lock().insert(region)),
             _ => {}
         }
+        false
     }
 
     /// Moves a home to the heir of a region, or else ends it.

@@ -42,7 +42,7 @@ struct Actor {
 
 /// Returns the program of the clients of a region. It ends after their last reads.
 pub(super) fn clients(setup: &Setup<'_>) -> Program {
-    let Setup { cluster, plan, home, seed, .. } = *setup;
+    let Setup { cluster, plan, home, seed, lasts, .. } = *setup;
     let (shared, stages) = (setup.shared.clone(), setup.stages.clone());
     let homed = if setup.features.has(Feature::DefaultHome) { "*" } else { draw::SEATS };
     let sites = cluster.sites(&Default::default());
@@ -69,7 +69,7 @@ pub(super) fn clients(setup: &Setup<'_>) -> Program {
         // A lost region can take a home with it, so that no append succeeds any more.
         spawn_local(actor("first decider").decide(lost.is_empty()));
         spawn_local(actor("second decider").decide(lost.is_empty()));
-        spawn_local(actor("operator").move_homes());
+        spawn_local(actor("operator").move_homes(lasts));
         if subscribes {
             let global = spawn_local(actor("global subscriber").subscribe(Order::Global));
             actor("regional subscriber").subscribe(Order::Regional).await;

@@ -1,5 +1,7 @@
 //! Deciders, who read a query and then race for it, and operators, who move homes under them.
 
+use std::time::Duration;
+
 use anabranch_client::{
     Append, AppendError, Appended, Client, Cursor, Doubt, HandOver, Order, Refusal, event,
 };
@@ -165,12 +167,14 @@ impl Actor {
     }
 
     /// Declares, moves and ends the home. For a moment, one stream may have another home than its category.
-    pub(super) async fn move_homes(mut self) {
+    ///
+    /// It stops with the faults, at `until`: an operator who has to end a home for a change of regions needs it to stay ended.
+    pub(super) async fn move_homes(mut self, until: Duration) {
         self.decisions().busy.insert(self.name.clone());
         let classes = self.client().classes();
         let here = region_name(self.home);
         let stray = format!("{SEATS}-s0");
-        while self.stage() == Stage::Work {
+        while turmoil::sim_elapsed().is_some_and(|now| now < until) {
             self.pause(3 * PAUSE).await;
             match self.random.random_range(0..6 * self.clients.len()) {
                 0 => drop(classes.end(self.homed, None).await),
