@@ -168,14 +168,18 @@ impl Actor {
 
     /// Declares, moves and ends the home. For a moment, one stream may have another home than its category.
     ///
-    /// It stops with the faults, at `until`: an operator who has to end a home for a change of regions needs it to stay ended.
-    pub(super) async fn move_homes(mut self, until: Duration) {
+    /// After the faults, from `healed` on, it only ends a default home. Each region must then show that it writes by itself.
+    pub(super) async fn move_homes(mut self, healed: Duration) {
         self.decisions().busy.insert(self.name.clone());
         let classes = self.client().classes();
         let here = region_name(self.home);
         let stray = format!("{SEATS}-s0");
-        while turmoil::sim_elapsed().is_some_and(|now| now < until) {
+        while self.stage() == Stage::Work {
             self.pause(3 * PAUSE).await;
+            if self.homed != SEATS && turmoil::sim_elapsed() >= Some(healed) {
+                let _ = classes.end(self.homed, None).await;
+                continue;
+            }
             match self.random.random_range(0..6 * self.clients.len()) {
                 0 => drop(classes.end(self.homed, None).await),
                 1..4 => {
