@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Check that regions hold the same events
 ///
-/// Give the address of one node. It asks the other regions. Or give one address for each region, if no
+/// Give the addresses of one region. Its first node asks the other regions. Or give one address for each region, if no
 /// node reaches them all. Regions that have received the same events are compared stream by stream.
 ///
 /// While writes continue, regions rarely hold the same events at the same time. Then the command compares
@@ -115,7 +115,7 @@ async fn compare_shard(asked: &[Asked], shard: u32, deadline: Instant) -> Result
     loop {
         let held = match look(asked, shard, &[]).await {
             // A link between regions may be about to come back.
-            Err(_) if asked[0].region.is_some() && Instant::now() < deadline => {
+            Err(_) if asked.iter().any(|it| it.region.is_some()) && Instant::now() < deadline => {
                 sleep(LOOK_EVERY).await;
                 continue;
             }
@@ -141,35 +141,39 @@ fn clean_lines(text: &str) -> String {
     text.lines().map(|line| clean(line) + "\n").collect()
 }
 
-/// Returns the regions to compare: those of the given nodes, or all regions that a single node knows. Also returns
-/// the number of shards.
+/// Returns the nodes and regions to compare. If the given nodes are all of one region, the regions that they know are
+/// among them. Also returns the number of shards.
 async fn asked(connect: &Connect) -> Result<(Vec<Asked>, u32)> {
     let endpoints: BTreeSet<&String> = connect.endpoints().iter().collect();
     let mut asked = Vec::new();
+    let mut statuses = Vec::new();
     for endpoint in endpoints {
-        let cluster = connect.cluster(endpoint).await?;
+        let mut cluster = connect.cluster(endpoint).await?;
+        let status = cluster.status(StatusRequest { shard: 0 }).await;
+        statuses.push(status.map_err(|status| answered(endpoint, status))?.into_inner());
         asked.push(Asked { endpoint: endpoint.clone(), cluster, region: None });
     }
-    let Asked { endpoint, cluster, .. } = &asked[0];
-    let status = cluster.clone().status(StatusRequest { shard: 0 }).await;
-    let status = status.map_err(|status| answered(endpoint, status))?.into_inner();
+    let status = &statuses[0];
     let shards = shard_count(status.shards).into();
-    if asked.len() > 1 {
+    if statuses.iter().any(|other| other.region != status.region) {
         return Ok((asked, shards));
     }
-    if status.regions.len() < 2 {
+    let (endpoint, cluster) = (asked[0].endpoint.clone(), asked[0].cluster.clone());
+    let mut regions = Vec::from_iter(status.regions.iter().map(|it| &it.region));
+    if asked.len() > 1 {
+        regions.retain(|region| **region != status.region);
+    } else if regions.len() < 2 {
         let problem = format!("{endpoint} knows no other region, so there is nothing to compare");
         return Err(WrongUsage(problem).into());
+    } else {
+        asked.clear();
     }
-    let through = |region: String| {
+    for region in regions {
         let region = AsciiMetadataValue::try_from(region).context("read the name of a region")?;
-        let endpoint = endpoint.clone();
-        Ok(Asked { endpoint, cluster: cluster.clone(), region: Some(region) })
-    };
-    Ok((
-        status.regions.into_iter().map(|region| through(region.region)).collect::<Result<_>>()?,
-        shards,
-    ))
+        let (endpoint, cluster) = (endpoint.clone(), cluster.clone());
+        asked.push(Asked { endpoint, cluster, region: Some(region) });
+    }
+    Ok((asked, shards))
 }
 
 /// Returns what each region holds now, with details for the streams of `buckets`.

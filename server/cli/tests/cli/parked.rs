@@ -50,6 +50,10 @@ fn a_region_that_is_lost_is_parked_and_returns_with_its_events() {
         planned.contains("2 of 3 members have to agree, 2 answer now")
     });
     assert!(!is_final(&regions[2]), "nothing was changed");
+    let of_us = format!("{},{}", all[2], all[2].replace("127.0.0.1", "localhost"));
+    let verified = run(["verify", "--wait", "0", "--endpoint", &of_us]);
+    assert_eq!(verified.status.code(), Some(1), "addresses of one region stand for all regions");
+    assert!(text(&verified.stderr).contains("region eu"), "{}", text(&verified.stderr));
     assert!(told(&["suspend", "eu"]).starts_with("eu is suspended: the global order continues"));
     eventually("the order continues", || is_final(&regions[0]) && is_final(&regions[2]));
     let before = status(&regions[2])["global_position"].as_u64().unwrap() - 1;

@@ -63,10 +63,7 @@ impl Report {
                 let mut text = agreement_text(agreement);
                 if !of_one_region.is_empty() {
                     let nodes = of_one_region.join(", ");
-                    text += &format!(
-                        "note: {nodes} are nodes of the same region; give one address for each \
-                         region\n"
-                    );
+                    text += &format!("note: {nodes} are nodes of the same region\n");
                 }
                 text
             }
