@@ -28,6 +28,8 @@ pub const LEFT: &str = "left";
 pub const SOLD: &str = "sold";
 /// Category whose events a consumer group handles.
 pub const CONSUMED: &str = "set";
+/// Name of that group.
+pub const GROUP: &str = "work";
 /// Type of the output of a consumer. The payload is the dot of the input.
 pub const HANDLED: &str = "Handled";
 /// Type under which all records of a group are kept. The payload lists the dots that the record settles for good.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anabranch_client::{Client, Delivery, Group, Member, Outcome, ReadError, event};
-use anabranch_history::said::{CONSUMED, HANDLED};
+use anabranch_history::said::{CONSUMED, GROUP, HANDLED};
 use rand::Rng;
 use rand::rngs::SmallRng;
 
@@ -27,7 +27,7 @@ struct Consumer {
 /// Runs client `nth` of the region until it is told to stop.
 pub(crate) async fn run(mut home: Home, nth: u32) {
     let client = home.client("consumer", nth, false);
-    let group = client.group("work");
+    let group = client.group(GROUP);
     let mut consumer =
         Consumer { client, member: group.member(), group, rng: home.rng("consumer", nth) };
     let is_regional = home.plan.seed % 2 == 1;

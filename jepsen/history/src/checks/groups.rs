@@ -9,11 +9,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use anabranch_core::event::category;
+use anabranch_core::system::SystemStream;
 
 use super::{Broken, Verdict};
 use crate::case::{Case, Log};
 use crate::evidence::Seen;
-use crate::said::{CONSUMED, HANDLED, OF_GROUP};
+use crate::said::{CONSUMED, GROUP, HANDLED, OF_GROUP};
 
 /// Follows the group through the log of every region that keeps its records.
 pub fn check(case: &Case<'_>) -> Verdict {
@@ -37,7 +38,10 @@ fn check_log(verdict: &mut Verdict, log: &Log<'_>) {
         let broken = |words: String| {
             Broken::new(format!("{} shows {}, {words}", log.name, seen.dot)).dot(&seen.dot)
         };
-        for settled in payload(seen, OF_GROUP).unwrap_or_default().split_whitespace() {
+        let is_ours = SystemStream::of(&seen.stream) == Some(SystemStream::Group(GROUP));
+        for settled in
+            payload(seen, OF_GROUP).filter(|_| is_ours).unwrap_or_default().split_whitespace()
+        {
             // The leader also settles long runs of events that are not for the group.
             let Some(lane) = lane_of.get(settled) else { continue };
             let next = waiting.get_mut(lane).and_then(VecDeque::pop_front);
@@ -68,13 +72,17 @@ mod tests {
 
     /// Judges a log with two inputs of one stream. Each step is an event that names one of them.
     fn holds(steps: &[(&str, usize)]) -> bool {
+        holds_for(GROUP, steps)
+    }
+
+    fn holds_for(group: &str, steps: &[(&str, usize)]) -> bool {
         let mut evidence = sound();
         let log = &mut evidence.regions.get_mut("eu").unwrap().regional;
         let other = log[2].clone();
         log[..2].iter_mut().for_each(|input| input.stream = format!("{CONSUMED}-1"));
         for (kind, input) in steps {
             let said = Said { kind: (*kind).to_owned(), payload: log[*input].dot.to_string() };
-            log.push(Seen { says: Some(said), ..other.clone() });
+            log.push(Seen { says: Some(said), stream: format!("$group-{group}"), ..other.clone() });
         }
         judge(check, &evidence).holds()
     }
@@ -85,5 +93,6 @@ mod tests {
         assert!(!holds(&[(OF_GROUP, 0), (OF_GROUP, 0)]));
         assert!(!holds(&[(OF_GROUP, 1)]));
         assert!(!holds(&[(OF_GROUP, 0), (HANDLED, 0)]));
+        assert!(holds_for("other", &[(OF_GROUP, 1)]), "it passes events that are not for it");
     }
 }
