@@ -1,6 +1,6 @@
 //! Observes every node during the run, from outside of simulated time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::atlas::access::Access;
 use anabranch_core::region::Region;
@@ -62,6 +62,16 @@ pub fn frontiers(cluster: &Cluster) -> BTreeMap<usize, Context> {
         });
     }
     frontiers
+}
+
+/// Returns the default homes that the running nodes of a region know, in any shard.
+pub fn default_homes(cluster: &Cluster, region: &str) -> BTreeSet<String> {
+    let home = |state: &Region| Some(state.homes().of_category("*")?.home.region.to_string());
+    let homes = |node: &Node| {
+        Vec::from_iter(node.shards().values().filter_map(|shard| shard.state().region(home)))
+    };
+    let seats = cluster.seats().filter(|seat| region_name(seat.at.0) == region);
+    seats.filter_map(|seat| seat.with(homes)).flatten().collect()
 }
 
 /// Returns the users and roles of each running node.
