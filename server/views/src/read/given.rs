@@ -175,6 +175,12 @@ impl Given {
         if hidden.peek().is_none() {
             return Ok(());
         }
+        // A guest may be the only holder of any of its events: those of a backup, or of a region that is then removed.
+        view.region(|region| {
+            if !region.origin().is_some_and(|own| region.membership().is_present(own)) {
+                self.cursor.merge(region.frontier());
+            }
+        });
         let tail = Tail::of(view)?;
         let types = vec![DELETED.to_owned(), TOMBSTONED.to_owned()];
         let markers = |of| Selection::new(of, Filter { types: types.clone(), ..Filter::default() });

@@ -55,3 +55,21 @@ async fn a_token_holds_a_lost_event_that_a_revision_counts_and_no_later_one() {
         assert_eq!(last.token.context.seq(&origin("eu")), Seq(2), "{spec:?}");
     }
 }
+
+#[tokio::test]
+async fn a_cursor_of_a_guest_needs_the_deletion_that_has_hidden_an_event() {
+    let members = ["eu", "us"];
+    let eu = Site::new("eu", &members, 4);
+    for (ms, kind) in [(1, "Placed"), (2, anabranch_core::retention::DELETED)] {
+        eu.append(ms, vec![vec![event("order-1", kind, 0)]]);
+    }
+    let incarnation = anabranch_core::Incarnation::of_guest(1);
+    let guest = Site::of(anabranch_core::Origin { incarnation, ..origin("us") }, &members, 4);
+    guest.import(&eu, 9);
+    assert_eq!(guest.frontier(), eu.frontier());
+    let filter = Filter { types: vec!["Placed".into()], ..Filter::default() };
+    let read = frames(&guest, &Spec { filter, ..Spec::of(Target::All) }, &Tuning::DEFAULT).await;
+    assert_eq!(read.iter().flat_map(delivered).count(), 0);
+    let cursor = read.last().unwrap().cursor.as_ref().unwrap();
+    assert_eq!(cursor.context.given().seq(&origin("eu")), Seq(2));
+}
