@@ -101,6 +101,12 @@ impl Plan {
         &self.lost() - &self.changed_by(Kind::LeftRegion)
     }
 
+    /// Returns the lost regions that are neither removed nor renewed. They keep their homes.
+    pub fn lost_with_homes(&self) -> BTreeSet<usize> {
+        let kinds = [Kind::SealedRegion, Kind::LeftRegion, Kind::RenewedRegion];
+        &self.lost() - &kinds.into_iter().flat_map(|kind| self.changed_by(kind)).collect()
+    }
+
     /// Returns the regions that the others do not always wait for.
     pub fn parked(&self) -> BTreeSet<usize> {
         let kinds = [Kind::ParkedRegion, Kind::SealedRegion, Kind::LeftRegion, Kind::RenewedRegion];

@@ -350,10 +350,8 @@ impl Run {
                 }
             }
         }
-        // A lost region keeps its homes until it is removed. If it has the default home, the others must refuse appends.
-        let plan = self.nemesis.plan();
-        let removed = &plan.changed_by(Kind::SealedRegion) | &plan.changed_by(Kind::LeftRegion);
-        let away = self.nemesis.given_up().difference(&removed).copied().map(region_name).collect();
+        // If a lost region has the default home, the others must refuse appends.
+        let away = self.nemesis.plan().lost_with_homes().into_iter().map(region_name).collect();
         served.retain(|region, when| {
             when.is_some() || observe::default_homes(&self.cluster, region).is_disjoint(&away)
         });

@@ -76,7 +76,8 @@ pub(super) fn clients(setup: &Setup<'_>) -> Program {
     let founders: Vec<_> = (0..regions).filter(|at| !unfit.contains(at)).collect();
     let is_held_back = lossy.iter().any(|at| !plan.parked().contains(at));
     // A region that is lost and never removed may keep the home of all streams.
-    let must_succeed = !(is_held_back && setup.features.has(Feature::DefaultHome));
+    let must_succeed =
+        plan.lost_with_homes().is_empty() || !setup.features.has(Feature::DefaultHome);
     let lost = plan.lost();
     let stands_in =
         !lost.is_empty() && founders.iter().find(|at| !lost.contains(at)) == Some(&home);
