@@ -78,9 +78,9 @@ fn check_global(
     }
     let count = received().count();
     let all = wanted.len();
-    // After a seal the order moves again. Only a subscriber that got errors may then end early.
+    // After a seal or a suspension, the order moves again. Only a stranded subscriber may then end early.
     let may_end_early =
-        !case.evidence.expectations.hold_back().is_empty() || (waits && !given.problems.is_empty());
+        !case.evidence.expectations.hold_back().is_empty() || is_stranded(case, given);
     verdict.check(!given.complete || may_end_early || count >= all, || {
         let next = &wanted[count.min(all - 1)].dot;
         let words = format!("{name} received only {count} of {all} events, the next is {next}");
