@@ -72,10 +72,10 @@ mod tests {
 
     /// Judges a log with two inputs of one stream. Each step is an event that names one of them.
     fn holds(steps: &[(&str, usize)]) -> bool {
-        holds_for(GROUP, steps)
+        verdict(GROUP, steps).holds()
     }
 
-    fn holds_for(group: &str, steps: &[(&str, usize)]) -> bool {
+    fn verdict(group: &str, steps: &[(&str, usize)]) -> Verdict {
         let mut evidence = sound();
         let log = &mut evidence.regions.get_mut("eu").unwrap().regional;
         let other = log[2].clone();
@@ -84,7 +84,7 @@ mod tests {
             let said = Said { kind: (*kind).to_owned(), payload: log[*input].dot.to_string() };
             log.push(Seen { says: Some(said), stream: format!("$group-{group}"), ..other.clone() });
         }
-        judge(check, &evidence).holds()
+        judge(check, &evidence)
     }
 
     #[test]
@@ -93,6 +93,6 @@ mod tests {
         assert!(!holds(&[(OF_GROUP, 0), (OF_GROUP, 0)]));
         assert!(!holds(&[(OF_GROUP, 1)]));
         assert!(!holds(&[(OF_GROUP, 0), (HANDLED, 0)]));
-        assert!(holds_for("other", &[(OF_GROUP, 1)]), "it passes events that are not for it");
+        assert_eq!(verdict("other", &[(OF_GROUP, 1)]).broken, 0, "it passes events of others");
     }
 }
