@@ -253,15 +253,20 @@ fn print() -> Print {
 /// Returns `event` as a log holds it in the place of `seen`.
 pub(crate) fn stored(seen: &Seen, event: Event) -> Stored {
     let Seen { dot, stamp, .. } = seen.clone();
-    let header = BundleHeader {
+    let header = header(&dot, stamp);
+    let request = Request { producer: None, events: vec![event] };
+    let event = Bundle::build(header, &[request]).events().remove(0);
+    Stored { dot, stamp, held: Context::new(), event, is_deleted: false, is_closed: false }
+}
+
+/// Returns the header of a bundle with one event.
+pub(crate) fn header(dot: &Dot, stamp: Stamp) -> BundleHeader {
+    BundleHeader {
         origin: dot.origin.clone(),
         first: dot.seq,
         events: 1,
         stamp,
         context: Context::new(),
         prev: Chain::START,
-    };
-    let request = Request { producer: None, events: vec![event] };
-    let event = Bundle::build(header, &[request]).events().remove(0);
-    Stored { dot, stamp, held: Context::new(), event, is_deleted: false, is_closed: false }
+    }
 }

@@ -1,9 +1,9 @@
 use anabranch_client::Place;
-use anabranch_core::bundle::BundleHeader;
 use anabranch_core::residency::{Labels, SaltSeed, placeholder_json};
-use anabranch_core::{Bundle, Chain, Incarnation, Origin, Request, Seq, ShardId, Stamp};
+use anabranch_core::{Bundle, Incarnation, Origin, Request, Seq, ShardId, Stamp};
 
 use super::*;
+use crate::checks::testing::header;
 
 /// A history in which `eu` writes one payload that `ch` holds too, and from which `us` is excluded.
 #[derive(Default)]
@@ -46,14 +46,7 @@ fn placeholder() -> Event {
 
 fn stored(label: Holders) -> Stored {
     let Event { dot, stream, kind, metadata, payload, stamp, .. } = whole();
-    let header = BundleHeader {
-        origin: dot.origin.clone(),
-        first: dot.seq,
-        events: 1,
-        stamp,
-        context: Context::new(),
-        prev: Chain::START,
-    };
+    let header = header(&dot, stamp);
     let mut labels = Labels::new(SaltSeed([1; 32]));
     labels.add(dot.seq, label);
     let events = vec![anabranch_core::Event { stream, id: None, kind, metadata, payload }];
