@@ -13,6 +13,7 @@ mod adopt;
 mod answers;
 mod birth;
 mod collect;
+mod idle;
 mod may_write;
 mod turns;
 mod upgrade;
@@ -43,6 +44,7 @@ use tokio::time::{Instant, sleep_until};
 
 use self::answers::Waiter;
 use self::collect::collect;
+use self::idle::next_refused;
 use self::may_write::{Aside, Memory, changes_class};
 use self::turns::{Fact, Look, ON_THEIR_WAY, Turn, Turns, may_promise};
 use self::upgrade::Upgrade;
@@ -163,7 +165,9 @@ impl Lead {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return,
                 moved = leadership.changed() => if moved.is_err() { return },
-                Some(job) = self.jobs.recv() => turn_away(job, &leadership),
+                Some((job, refusal)) = next_refused(&mut self.jobs, self.raft.leadership()) => {
+                    let _ = job.reply.send(Err(refusal));
+                }
                 () = tokio::time::sleep(LOOK_IDLE) => {
                     self.watch.look(self.state.region(Region::last_stamp));
                 }
@@ -324,12 +328,6 @@ async fn until(deadline: Option<Instant>) {
         Some(at) => sleep_until(at).await,
         None => pending().await,
     }
-}
-
-/// Refuses a job while this node does not lead.
-fn turn_away(job: Job, leadership: &watch::Receiver<Leadership>) {
-    let leader = leadership.borrow().leader.clone();
-    let _ = job.reply.send(Err(AppendError::not_leader(leader)));
 }
 
 /// State of one leadership.
