@@ -3,6 +3,7 @@
 import os
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -116,6 +117,20 @@ def lack_permissions(cluster, topic):
     )
 
 
+def create_while_permissions_change(cluster):
+    carol = cluster.with_certificate("carol")
+    allow = lambda *rule: cluster.must("eu", "access", "allow", "keepers", *rule)
+    allow("append,declare", "shelf*")
+    with ThreadPoolExecutor(1) as operator:
+        changes = [operator.submit(allow, "read", f"other{nth}") for nth in range(20)]
+        topics = []
+        while not changes[-1].done():
+            topics.append(carol.create(f"shelf{len(topics)}"))
+    for change in changes:
+        change.result()
+    assert topics and set(topics) <= set(carol.admin.list_topics(timeout=SOON).topics)
+
+
 def users_log_in_and_need_permissions(_):
     with SecureCluster() as cluster:
         cluster.start("eu")
@@ -136,6 +151,7 @@ def users_log_in_and_need_permissions(_):
         topic = cluster.with_certificate("carol").create("vault")
         written = log_in(cluster, topic)
         lack_permissions(cluster, topic)
+        create_while_permissions_change(cluster)
         assert values(cluster.with_certificate("reader").read(topic, len(written))) == written
     return ", ".join(written)
 

@@ -324,10 +324,23 @@ impl Session {
         self.change(self.admin_call(), &plan).await
     }
 
+    /// Brings the permissions of a call up to date. The leader refuses every attempt that older ones have allowed.
+    fn renew_pass(&self, call: &mut Call) -> Result<(), Fault> {
+        let renewed = self.gateway().renew(&mut call.pass);
+        let has_changed = renewed.map_err(|over| Fault::new(Code::RequestTimedOut, over))?;
+        // The append checks the new permissions, unless the caller has done that.
+        if has_changed && call.is_checked {
+            let why = "the permissions of the user have changed; try again";
+            return Err(Fault::new(Code::RequestTimedOut, why));
+        }
+        Ok(())
+    }
+
     /// Appends, and waits until this node holds the result.
-    pub(super) async fn change(&self, call: Call, plan: Plan<'_>) -> Result<(), Fault> {
+    pub(super) async fn change(&self, mut call: Call, plan: Plan<'_>) -> Result<(), Fault> {
         let deadline = Instant::now() + CONFIRMED_WITHIN;
         loop {
+            self.renew_pass(&mut call)?;
             let Some(submission) = self.kafka.state().region(plan)? else { return Ok(()) };
             let append = Append { seen: self.kafka.state().frontier(), ..submission.into() };
             let error = match self.gateway().append(call.clone(), append).await {
