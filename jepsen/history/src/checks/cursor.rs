@@ -40,10 +40,9 @@ pub fn check(case: &Case<'_>) -> Verdict {
     verdict
 }
 
-/// Returns true if the cursor was refused after the loss of a region, or needs events that were lost with it.
+/// Returns true if the cursor needs events that were lost with a region.
 fn is_stranded(case: &Case<'_>, given: &Subscribed) -> bool {
-    !case.evidence.expectations.forgetful().is_empty()
-        && (!given.problems.is_empty() || case.oracle.may_have_lost(&given.needs))
+    !case.evidence.expectations.forgetful().is_empty() && case.oracle.may_have_lost(&given.needs)
 }
 
 fn is_due(oracle: &Oracle<'_>, given: &Subscribed, seen: &Seen) -> bool {
@@ -238,6 +237,7 @@ mod tests {
             let given = &mut evidence.subscribed[1];
             given.category = Some("b".into());
             given.events.clear();
+            given.problems.push("any error".into());
             given.needs.advance(&first.dot.origin, Seq(needed));
             let event = Event::bare("a-1".into(), "Noted", Default::default());
             let logs = [("eu".to_owned(), vec![stored(&first, event)])].into();

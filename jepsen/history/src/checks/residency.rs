@@ -71,6 +71,8 @@ pub struct Tour {
     pub events: Vec<Event>,
     /// Its last cursor.
     pub passed: Context,
+    /// Events that a region must hold to continue from that cursor.
+    pub needs: Context,
 }
 
 /// Experiences of all clients.
@@ -145,11 +147,13 @@ pub fn check(
         }
     }
     let before_loss = oracle.with_lost_deletions();
-    for Tour { category: name, events, passed } in &custody.tours {
+    for Tour { category: name, events, passed, needs } in &custody.tours {
+        // A cursor that has passed a lost deletion must depend on it.
+        let oracle = if oracle.may_have_lost(needs) { &before_loss } else { oracle };
         truth.check_consumer(&mut verdict, "a reader that needs payloads", events, |one| {
             category(&one.event.stream) == name
                 && passed.covers_dot(&one.dot)
-                && !before_loss.may_be_absent(&one.dot)
+                && !oracle.may_be_absent(&one.dot)
         });
     }
     truth.check_consumer(&mut verdict, "a consumer group", &custody.delivered, |one| {

@@ -4,6 +4,7 @@ use anabranch_core::{Bundle, Incarnation, Origin, Request, Seq, ShardId, Stamp};
 
 use super::*;
 use crate::checks::testing::header;
+use crate::reports::Reports;
 
 /// A history in which `eu` writes one payload that `ch` holds too, and from which `us` is excluded.
 #[derive(Default)]
@@ -13,6 +14,7 @@ struct Story {
     readings: Readings,
     custody: Custody,
     sightings: Sightings,
+    lost_deletions: Vec<Dot>,
 }
 
 fn holders() -> Holders {
@@ -61,7 +63,13 @@ fn judge(change: impl FnOnce(&mut Story)) -> String {
     let Event { dot, stream, payload, .. } = whole();
     let mut passed = Context::new();
     passed.advance(&dot.origin, dot.seq);
-    story.custody.tours.push(Tour { category: "user".into(), events: vec![whole()], passed });
+    let needs = passed.clone();
+    story.custody.tours.push(Tour {
+        category: "user".into(),
+        events: vec![whole()],
+        passed,
+        needs,
+    });
     let outcome = Outcome::Written(dot);
     story.custody.sent.push(Sent {
         may_be_forwarded: false,
@@ -83,10 +91,12 @@ fn judge(change: impl FnOnce(&mut Story)) -> String {
         story.sightings.search("ch", medium, &payload);
     }
     change(&mut story);
+    let logs = [("ch".to_owned(), story.log)].into();
+    let reports = Reports { logs, lost_deletions: story.lost_deletions, ..Reports::default() };
     check(
         &story.expectations,
-        &Oracle::default(),
-        &story.log,
+        &Oracle::new(&reports),
+        reports.log(),
         &story.readings,
         &story.custody,
         &story.sightings,
@@ -128,4 +138,15 @@ fn a_payload_may_be_lost_only_with_its_one_copy() {
 fn consumers_that_go_without_a_payload_are_found() {
     finds("has skipped", |it| it.custody.tours[0].events.clear());
     finds("group got", |it| it.custody.delivered.push(placeholder()));
+}
+
+#[test]
+fn a_lost_deletion_excuses_only_a_reader_whose_cursor_needs_a_lost_event() {
+    let skip = |it: &mut Story, needed| {
+        it.lost_deletions.push(whole().dot);
+        it.custody.tours[0].events.clear();
+        it.custody.tours[0].needs.advance(&whole().dot.origin, Seq(needed));
+    };
+    assert_eq!(judge(|it| skip(it, 2)), "");
+    finds("has skipped", |it| skip(it, 1));
 }

@@ -26,6 +26,7 @@ impl Actor {
             }
             if let Some(cursor) = events.cursor() {
                 tour.passed = cursor.context.clone();
+                tour.needs = cursor.context.given();
                 from = From::Cursor(cursor);
             }
             self.pause(3 * PAUSE).await;
