@@ -178,7 +178,10 @@ impl Scribe {
         client.session().replace(&token).expect("a token that was given is one");
         let retry_key = sent.retry_key(&self.home.sites.regions()[there]);
         let retry = timeout(WITHIN_REGIONS, self.send_again(client, &sent, retry_key));
-        let (mut told, _) = tokio::join!(biased; self.send(&sent), retry);
+        // This one may wait so long that its region has imported the other copy, and forgotten it. So it is a retry too.
+        let here = self.build(&sent, |stream, event| self.producer.append(stream, event));
+        let here = self.tell(here.first_sent(Duration::ZERO), &sent);
+        let (mut told, _) = tokio::join!(biased; here, retry);
         if !matches!(told.outcome, Outcome::Acknowledged(_)) {
             told.outcome = Outcome::Unknown { why: "another region may have written it".into() };
         }
