@@ -88,7 +88,9 @@ async fn serve(
     let gateway = &node.gateway;
     let remote = Remote::of(&head.extensions).clone();
     let credentials = Credentials::of_request(headers.get(AUTHORIZATION), &remote);
-    let pass = gateway.log_in(credentials, remote.address).await.map_err(refusal_status)?;
+    let has_token = matches!(credentials, Credentials::Token(_));
+    let pass = gateway.log_in(credentials, remote.address).await;
+    let pass = pass.map_err(|refusal| Failure::of_log_in(refusal_status(refusal), has_token))?;
     gateway.check_member().map_err(refusal_status)?;
     check_headers(&headers, &head.method)?;
     let names = head

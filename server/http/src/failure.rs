@@ -15,6 +15,8 @@ use tonic::{Code, Status};
 use crate::show;
 
 const CHALLENGE: &str = r#"Basic realm="Anabranch", charset="UTF-8""#;
+/// Answer to a token. `Basic` would make a browser ask for a password.
+const TOKEN_CHALLENGE: &str = r#"Bearer realm="Anabranch", error="invalid_token""#;
 /// Longest name of a field that is repeated to the caller, in characters.
 const FIELD_CHARS: usize = 200;
 
@@ -22,11 +24,20 @@ const FIELD_CHARS: usize = 200;
 pub(crate) struct Failure {
     status: StatusCode,
     pub body: Box<Value>,
+    /// Way to log in that status 401 asks for.
+    challenge: &'static str,
 }
 
 impl Failure {
     pub fn new(status: StatusCode, name: &str, message: impl Display) -> Self {
-        Self { status, body: Box::new(json!({ "error": name, "message": message.to_string() })) }
+        let body = Box::new(json!({ "error": name, "message": message.to_string() }));
+        Self { status, body, challenge: CHALLENGE }
+    }
+
+    /// Translates the status of a log-in, which was made with a token or without one.
+    pub fn of_log_in(status: Status, has_token: bool) -> Self {
+        let challenge = if has_token { TOKEN_CHALLENGE } else { CHALLENGE };
+        Self { challenge, ..status.into() }
     }
 
     pub fn invalid(field: &str, problem: impl Display) -> Self {
@@ -152,8 +163,8 @@ impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let seconds = self.body["retry_after_ms"].as_u64().unwrap_or(0).div_ceil(1_000).max(1);
         let retry = self.may_pass().then_some([(RETRY_AFTER, seconds)]);
-        let challenge =
-            (self.status == StatusCode::UNAUTHORIZED).then_some([(WWW_AUTHENTICATE, CHALLENGE)]);
+        let challenge = (self.status == StatusCode::UNAUTHORIZED)
+            .then_some([(WWW_AUTHENTICATE, self.challenge)]);
         let body = show::json(&self.body);
         (self.status, retry, challenge, Extension(self), body).into_response()
     }

@@ -14,10 +14,14 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use crate::{Failure, Node};
+use crate::{CONTRACT_PATH, Failure, Node};
 
-const ALWAYS: [(&str, &str); 3] =
-    [("cache-control", "no-store"), ("x-content-type-options", "nosniff"), ("vary", "origin")];
+/// Without `no-transform`, a proxy that compresses would hold back the events of a subscription.
+const ALWAYS: [(&str, &str); 3] = [
+    ("cache-control", "no-store, no-transform"),
+    ("x-content-type-options", "nosniff"),
+    ("vary", "origin"),
+];
 const CORS: [(&str, &str); 2] = [
     ("access-control-allow-credentials", "true"),
     ("access-control-expose-headers", "retry-after"),
@@ -72,7 +76,9 @@ fn refusal(node: &Node, request: &Request, is_listed: bool) -> Option<String> {
         // Browsers leave the first header out if the connection has no TLS and is not local.
         (None, origin) => origin.is_none_or(is_of_host),
     };
-    (!is_own && !is_listed)
+    let is_link_to_contract =
+        request.uri().path() == CONTRACT_PATH && text("sec-fetch-mode") == Some("navigate");
+    (!is_own && !is_listed && !is_link_to_contract)
         .then(|| "another site has sent this request, and http-origins does not list it".into())
 }
 
@@ -83,6 +89,6 @@ pub fn is_own_name(host: &str) -> bool {
         _ => host,
     };
     let name = without_port.trim_start_matches('[').trim_end_matches(']');
-    !name.is_empty()
-        && (name.parse::<IpAddr>().is_ok() || !name.contains('.') || name.ends_with(".localhost"))
+    let is_reserved = [".localhost", ".internal"].iter().any(|domain| name.ends_with(domain));
+    !name.is_empty() && (name.parse::<IpAddr>().is_ok() || !name.contains('.') || is_reserved)
 }

@@ -2,7 +2,7 @@
 //! person's browser.
 //!
 //! - A site can point its own name at this address, and so read answers ("DNS rebinding"). So the name in the
-//!   `Host` header must be an IP address, `localhost`, or a name without a dot, which no site can own.
+//!   `Host` header must be one that no site can own, such as an IP address or `localhost`.
 //!   With TLS any name will do, because the browser compares it with the certificate.
 //! - A site can send requests without reading the answers. So data is only given to requests that the browser
 //!   marks as coming from these pages. Changes also need a JSON body, which other sites cannot send.
@@ -42,8 +42,8 @@ fn refusal(
     let host = text(HOST.as_str()).unwrap_or_default();
     if !remote.is_encrypted && !is_own_name(host) {
         return Some(
-            "without https, the console answers to IP addresses, to localhost and to names without a dot: open it with \
-             one of these, or let your proxy send such a name as the Host header",
+            "without https, the console answers to IP addresses, to names without a dot and to those in .internal: open it \
+             with one of these, or let your proxy send such a name as the Host header",
         );
     }
     if !is_data {

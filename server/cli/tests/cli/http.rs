@@ -159,6 +159,17 @@ fn a_wrong_request_names_its_cause_and_writes_nothing() {
 }
 
 #[test]
+fn proxies_containers_and_links_reach_the_api() {
+    let (_node, http) = alone();
+    assert!(http.get("streams/a-1/follow").head.contains("no-transform"));
+    http.with("Host: host.docker.internal:7106").post("streams/a-1", ONE).json(200);
+    http.with("Host: internal.example").get("streams/a-1").refuses(403, "does not answer");
+    let link = http.with("Sec-Fetch-Site: cross-site").with("Sec-Fetch-Mode: navigate");
+    assert_eq!(link.get("openapi.yaml").status, 200);
+    link.get("streams/a-1").refuses(403, "another site");
+}
+
+#[test]
 fn a_key_that_is_reused_for_another_payload_of_a_subject_is_named() {
     let dir = tempdir().unwrap();
     certificates(dir.path(), "eu");

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_proto::convert::refusal_status;
+use axum::http::header::CACHE_CONTROL;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
 use futures_util::{StreamExt, stream};
@@ -61,5 +62,6 @@ pub(super) async fn live(data: Data) -> impl IntoResponse {
             Some((Ok::<_, Infallible>(Event::default().data(overview)), false))
         }
     });
-    Sse::new(updates.take_until(stopping).boxed())
+    // A proxy that compresses would hold back the updates.
+    ([(CACHE_CONTROL, "no-store, no-transform")], Sse::new(updates.take_until(stopping).boxed()))
 }

@@ -19,6 +19,9 @@ async fn http_callers_have_the_permissions_and_quotas_of_their_users() {
         ["ann", "bob", "nobody"].map(|user| Http::of_user(&node.config, user, PASSWORD));
     Http::at(&address).post("streams/a-1", ONE).refuses(403, "https");
     nobody.post("streams/a-1", ONE).refuses(401, "not_logged_in");
+    assert!(nobody.get("streams/a-1").head.contains("www-authenticate: Basic "));
+    let stale = nobody.get("streams/a-1/follow?access_token=stale");
+    assert!(stale.head.contains("www-authenticate: Bearer "), "{}", stale.head);
     ann.post("streams/b-1", ONE).refuses(403, "no role of ann");
     ann.get("aggregates/b-1").refuses(403, "no role of ann");
     for (revision, user) in [&ann, &bob].into_iter().enumerate() {
