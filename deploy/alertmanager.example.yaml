@@ -10,7 +10,7 @@ global:
 route:
   receiver: team
   # Alerts of one region come as one message.
-  group_by: [region]
+  group_by: [installation, region]
   group_wait: 30s
   group_interval: 5m
   repeat_interval: 1d
@@ -33,17 +33,17 @@ inhibit_rules:
   # A page says the same as the ticket of that name.
   - source_matchers: [severity="page"]
     target_matchers: [severity="ticket"]
-    equal: [alertname, region, node, to, method]
+    equal: [alertname, installation, region, node, to, method]
   # If a region does not serve, these are only consequences.
   - source_matchers: [alertname="AnabranchRegionNotServing"]
     target_matchers: [alertname=~"Anabranch(CallsFail|NodeNotServing|LeaderChanges|AppendsSlow)"]
-    equal: [region]
+    equal: [installation, region]
 
 receivers:
   - name: on-call
     pagerduty_configs:
       - routing_key: KEY-OF-THE-FIRST-SCHEDULE
-        description: &summary '{{ range .Alerts.Firing }}{{ .Annotations.summary }}. {{ end }}'
+        description: &summary '{{ .GroupLabels.installation }}: {{ range .Alerts.Firing }}{{ .Annotations.summary }}. {{ end }}'
         details: &details {runbooks: '{{ range .Alerts.Firing }}{{ .Annotations.runbook_url }} {{ end }}'}
   - name: second-on-call
     pagerduty_configs:

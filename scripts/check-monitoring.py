@@ -24,6 +24,8 @@ def main(rules: str) -> None:
             queries += [target["expr"] for target in panel.get("targets", [])]
     for query in queries:
         used |= set(METRIC.findall(query))
+        if len(METRIC.findall(query)) + query.count("ALERTS") != query.count('installation="$installation"'):
+            problems.append(f"this query mixes installations: {query}")
     # A histogram is exported as three metrics.
     used = {base if exported.get(base := re.sub("_(bucket|count|sum)$", "", name)) == "histogram" else name for name in used}
     problems += [f"{name} is used, but docs/reference/metrics-and-probes.md does not list it" for name in used - exported.keys()]

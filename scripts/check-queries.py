@@ -9,7 +9,7 @@ from urllib.request import ProxyHandler, build_opener
 
 
 def has_answer(url: str, query: str) -> bool:
-    asked = urlencode({"query": query.replace("$region", "eu")})
+    asked = urlencode({"query": query.replace("$region", "eu").replace("$installation", "compose")})
     with build_opener(ProxyHandler({})).open(f"{url}/api/v1/query?{asked}", timeout=10) as answer:
         # Lists of alerts and of failed calls are empty while all is well. A wrong query raises an error.
         may_be_empty = query.startswith("ALERTS") or 'outcome!="ok"' in query

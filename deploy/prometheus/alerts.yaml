@@ -3,14 +3,17 @@
 #
 # `severity: page` wakes a person: clients notice the problem, or will within hours. `severity: ticket` can wait
 # for the next working day. deploy/alertmanager.example.yaml sends each to the right people.
+#
+# Nodes of release 0.3 and older have no label `installation`. Two alerts look for series that are gone. So that an upgrade
+# does not raise them, they let a series without that label match any installation.
 groups:
   # Clients' calls per second, by method. A call that failed because of the caller is not counted as failed.
   - name: anabranch-calls
     rules:
       - record: region:anabranch_calls:rate5m
-        expr: sum by (region, method) (rate(anabranch_rpc_duration_seconds_count{service=~"Events|Kafka"}[5m]))
+        expr: sum by (installation, region, method) (rate(anabranch_rpc_duration_seconds_count{service=~"Events|Kafka"}[5m]))
       - record: region:anabranch_calls_failed:rate5m
-        expr: sum by (region, method) (rate(anabranch_rpc_duration_seconds_count{service=~"Events|Kafka", outcome=~"unavailable|unknown"}[5m]))
+        expr: sum by (installation, region, method) (rate(anabranch_rpc_duration_seconds_count{service=~"Events|Kafka", outcome=~"unavailable|unknown"}[5m]))
 
   # Problems that clients notice.
   - name: anabranch-clients
@@ -50,8 +53,10 @@ groups:
       # Also fires if all nodes of a region are gone, for a day.
       - alert: AnabranchRegionNotServing
         expr: |
-          max by (region) (last_over_time(anabranch_healthy[1d]))
+          max by (installation, region) (last_over_time(anabranch_healthy[1d]))
+          unless max by (installation, region) (anabranch_healthy) == 1
           unless max by (region) (anabranch_healthy) == 1
+          unless on (region) anabranch_healthy{installation=""} == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -60,7 +65,7 @@ groups:
 
       - alert: AnabranchAppendsSlow
         expr: |
-          histogram_quantile(0.99, sum by (region, le) (
+          histogram_quantile(0.99, sum by (installation, region, le) (
             rate(anabranch_rpc_duration_seconds_bucket{service="Events", method="Append", outcome="ok"}[5m])
           )) > 1
         for: 10m
@@ -70,7 +75,7 @@ groups:
           runbook_url: docs/runbooks/slow.md
 
       - alert: AnabranchCallersRefused
-        expr: sum by (region) (rate(anabranch_admission_refused_total[5m])) > 0
+        expr: sum by (installation, region) (rate(anabranch_admission_refused_total[5m])) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -82,14 +87,14 @@ groups:
   - name: anabranch-regions
     rules:
       - alert: AnabranchReplicationLags
-        expr: max by (region, to) (anabranch_replication_lag_seconds) > 900
+        expr: max by (installation, region, to) (anabranch_replication_lag_seconds) > 900
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.region }}: {{ $labels.to }} lacks events of the last {{ $value | humanizeDuration }}"
           runbook_url: docs/runbooks/region-silent.md
       - alert: AnabranchReplicationLags
-        expr: max by (region, to) (anabranch_replication_lag_seconds) > 30
+        expr: max by (installation, region, to) (anabranch_replication_lag_seconds) > 30
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -97,7 +102,7 @@ groups:
           runbook_url: docs/runbooks/region-silent.md
 
       - alert: AnabranchForgery
-        expr: sum by (region) (increase(anabranch_forgeries_total[15m])) > 0
+        expr: sum by (installation, region) (increase(anabranch_forgeries_total[15m])) > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.region }}: another region has sent a wrong signature"
@@ -105,14 +110,14 @@ groups:
 
       # A new leader has to find the fork again, so a short gap does not end the alert.
       - alert: AnabranchForked
-        expr: max by (region, of) (max_over_time(anabranch_forked[5m])) == 1
+        expr: max by (installation, region, of) (max_over_time(anabranch_forked[5m])) == 1
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.region }}: another region holds a different history of {{ $labels.of }}"
           runbook_url: docs/runbooks/region-set-back.md
 
       - alert: AnabranchBackupAhead
-        expr: max by (region) (anabranch_backup_ahead) == 1
+        expr: max by (installation, region) (anabranch_backup_ahead) == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -120,7 +125,7 @@ groups:
           runbook_url: docs/runbooks/region-set-back.md
 
       - alert: AnabranchPayloadsMissing
-        expr: max by (region, from) (anabranch_payloads_awaited) == 1
+        expr: max by (installation, region, from) (anabranch_payloads_awaited) == 1
         for: 2m
         labels: {severity: page}
         annotations:
@@ -128,7 +133,7 @@ groups:
           runbook_url: docs/runbooks/payloads-missing.md
 
       - alert: AnabranchLinkDown
-        expr: max by (region, to) (anabranch_link{state="down"}) == 1
+        expr: max by (installation, region, to) (anabranch_link{state="down"}) == 1
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -136,7 +141,7 @@ groups:
           runbook_url: docs/runbooks/region-silent.md
 
       - alert: AnabranchGlobalOrderWaits
-        expr: max by (region) (anabranch_global_order_lag_seconds) > 300
+        expr: max by (installation, region) (anabranch_global_order_lag_seconds) > 300
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -145,7 +150,7 @@ groups:
 
       # A region refuses appends if its clock is off by 1.5 s (`clock.max-drift` plus 1 s).
       - alert: AnabranchClockOff
-        expr: max by (region, to) (abs(anabranch_clock_offset_seconds)) > 0.25
+        expr: max by (installation, region, to) (abs(anabranch_clock_offset_seconds)) > 0.25
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -158,8 +163,10 @@ groups:
       # The leader knows which nodes there should be.
       - alert: AnabranchNodeNotServing
         expr: |
-          max by (region, node) (label_replace(anabranch_follower_behind_entries, "node", "$1", "to", "(.*)"))
-          unless on (region, node) anabranch_healthy == 1
+          max by (installation, region, node) (label_replace(anabranch_follower_behind_entries, "node", "$1", "to", "(.*)"))
+          unless max by (installation, region, node) (anabranch_healthy) == 1
+          unless max by (region, node) (anabranch_healthy) == 1
+          unless on (region, node) anabranch_healthy{installation=""} == 1
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -167,7 +174,7 @@ groups:
           runbook_url: docs/runbooks/node-hangs.md
 
       - alert: AnabranchNodeBehind
-        expr: max by (region, to) (anabranch_follower_behind_entries) > 10000
+        expr: max by (installation, region, to) (anabranch_follower_behind_entries) > 10000
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -175,7 +182,7 @@ groups:
           runbook_url: docs/runbooks/node-hangs.md
 
       - alert: AnabranchLeaderChanges
-        expr: max by (region) (increase(anabranch_elections_total[1h])) > 4
+        expr: max by (installation, region) (increase(anabranch_elections_total[1h])) > 4
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.region }}: {{ $value | humanize }} elections within an hour"
@@ -183,16 +190,16 @@ groups:
 
       - alert: AnabranchDiskFull
         expr: |
-          min by (region, node) (anabranch_disk_free_bytes) < 100e6
-          or min by (region, node) (predict_linear(anabranch_disk_free_bytes[1h], 4 * 3600)) < 0
-          and min by (region, node) (anabranch_disk_free_bytes offset 30m)
+          min by (installation, region, node) (anabranch_disk_free_bytes) < 100e6
+          or min by (installation, region, node) (predict_linear(anabranch_disk_free_bytes[1h], 4 * 3600)) < 0
+          and min by (installation, region, node) (anabranch_disk_free_bytes offset 30m)
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.region }}: the disk of node {{ $labels.node }} is full, or will be within 4 hours"
           runbook_url: docs/runbooks/disk-full.md
       - alert: AnabranchDiskFull
-        expr: min by (region, node) (predict_linear(anabranch_disk_free_bytes[6h], 4 * 86400)) < 0
+        expr: min by (installation, region, node) (predict_linear(anabranch_disk_free_bytes[6h], 4 * 86400)) < 0
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -200,19 +207,19 @@ groups:
           runbook_url: docs/runbooks/disk-full.md
 
       - alert: AnabranchCertificateExpires
-        expr: min by (region, node) (anabranch_certificate_end_timestamp_seconds) - time() < 2 * 86400
+        expr: min by (installation, region, node) (anabranch_certificate_end_timestamp_seconds) - time() < 2 * 86400
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.region }}: the certificate of node {{ $labels.node }} expires in {{ $value | humanizeDuration }}"
           runbook_url: docs/runbooks/certificates.md
       - alert: AnabranchCertificateExpires
-        expr: min by (region, node) (anabranch_certificate_end_timestamp_seconds) - time() < 21 * 86400
+        expr: min by (installation, region, node) (anabranch_certificate_end_timestamp_seconds) - time() < 21 * 86400
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.region }}: the certificate of node {{ $labels.node }} expires in {{ $value | humanizeDuration }}"
           runbook_url: docs/runbooks/certificates.md
       - alert: AnabranchCertificateFiles
-        expr: max by (region, node) (anabranch_certificate_files_unusable) == 1
+        expr: max by (installation, region, node) (anabranch_certificate_files_unusable) == 1
         for: 5m
         labels: {severity: page}
         annotations:
@@ -222,7 +229,7 @@ groups:
       # Half of `access.cut-off-limit` is left, and at most two days.
       - alert: AnabranchUsersCutOff
         expr: |
-          min by (region, node) (
+          min by (installation, region, node) (
             anabranch_access_time_left_seconds <= max_over_time(anabranch_access_time_left_seconds[2d]) / 2
           )
         for: 5m
@@ -233,14 +240,14 @@ groups:
 
       # The oldest view counts, so that a node which has just started hides nothing.
       - alert: AnabranchBackupOld
-        expr: max by (region) (anabranch_backup_age_seconds > 2 * anabranch_backup_interval_seconds + 3600)
+        expr: max by (installation, region) (anabranch_backup_age_seconds > 2 * anabranch_backup_interval_seconds + 3600)
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.region }}: a node has seen no new backup for {{ $value | humanizeDuration }}"
           runbook_url: docs/runbooks/backups.md
       - alert: AnabranchArchiveFails
-        expr: max by (region) (anabranch_archive_failing) > 0
+        expr: max by (installation, region) (anabranch_archive_failing) > 0
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -249,8 +256,8 @@ groups:
 
       - alert: AnabranchOpenFiles
         expr: |
-          max by (region, node) (process_open_fds / process_max_fds) > 0.8
-          and on (region, node) anabranch_build_info
+          max by (installation, region, node) (process_open_fds / process_max_fds) > 0.8
+          and on (installation, region, node) anabranch_build_info
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -258,14 +265,14 @@ groups:
           runbook_url: docs/runbooks/open-files.md
 
       - alert: AnabranchGroupBehind
-        expr: max by (region, group) (anabranch_group_lag_seconds) > 900
+        expr: max by (installation, region, group) (anabranch_group_lag_seconds) > 900
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.region }}: an event has waited {{ $value | humanizeDuration }} for group {{ $labels.group }}"
           runbook_url: docs/runbooks/groups.md
       - alert: AnabranchGroupParks
-        expr: max by (region, group) (anabranch_group_parked_events) > 0
+        expr: max by (installation, region, group) (anabranch_group_parked_events) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:

@@ -162,18 +162,9 @@ impl DataFolder {
         disk.create_dir(Path::new("")).map_err(io_error("create", path))?;
         let lock = lock(path, &*disk)?;
         let file = path.join(IDENTITY_FILE);
-        let (written, new) = match read(&*disk, Path::new(IDENTITY_FILE)) {
-            Ok(text) => {
-                let damaged = |problem: toml::de::Error| FolderError::Damaged {
-                    path: file.clone(),
-                    problem: problem.message().to_owned(),
-                };
-                (toml::from_str::<Written>(&text).map_err(damaged)?, false)
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => (first(owner, seeds), true),
-            Err(error) => return Err(io_error("read", &file)(error)),
-        };
-        check_owner(path, &written, owner)?;
+        let found = identity_of(path, &*disk, owner)?;
+        let new = found.is_none();
+        let written = found.unwrap_or_else(|| first(owner, seeds));
         let reset_key = from_hex::<32>(&written.gossip_reset_key).ok_or_else(|| {
             let problem = "gossip-reset-key does not have 64 hex digits".to_owned();
             FolderError::Damaged { path: file.clone(), problem }
@@ -194,6 +185,14 @@ impl DataFolder {
             synced.map_err(io_error("sync", &file))?;
         }
         Ok(folder)
+    }
+
+    /// Checks that a folder is new, or belongs to `owner`. Changes nothing, so its node may be running.
+    ///
+    /// # Errors
+    /// [`FolderError::Foreign`], [`FolderError::Damaged`] or [`FolderError::Io`].
+    pub fn check(path: &Path, disk: &dyn Disk, owner: &Owner) -> Result<(), FolderError> {
+        identity_of(path, disk, owner).map(drop)
     }
 
     /// Returns the path of the folder.
@@ -299,6 +298,25 @@ fn first(owner: &Owner, seeds: &dyn Seeds) -> Written {
         gossip_reset_key: format!("{:032x}{:032x}", key[0], key[1]),
         shards: Vec::new(),
     }
+}
+
+/// Reads the identity of a folder, which must be that of `owner`. Returns `None` if the folder is new.
+fn identity_of(
+    path: &Path,
+    disk: &dyn Disk,
+    owner: &Owner,
+) -> Result<Option<Written>, FolderError> {
+    let file = path.join(IDENTITY_FILE);
+    let text = match read(disk, Path::new(IDENTITY_FILE)) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(io_error("read", &file)(error)),
+    };
+    let written = toml::from_str(&text).map_err(|problem: toml::de::Error| {
+        FolderError::Damaged { path: file, problem: problem.message().to_owned() }
+    })?;
+    check_owner(path, &written, owner)?;
+    Ok(Some(written))
 }
 
 fn check_owner(path: &Path, written: &Written, owner: &Owner) -> Result<(), FolderError> {

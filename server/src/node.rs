@@ -50,7 +50,7 @@ use crate::env::{
     SystemClock, TokioNet, blocking,
 };
 use crate::gateway::{self, Gateway};
-use crate::identity::{DataFolder, FolderError, Owner};
+use crate::identity::{DataFolder, FolderError};
 use crate::kafka::{self, Coordinator};
 use crate::keys::Keys;
 use crate::keys::at_rest::AtRest;
@@ -250,6 +250,7 @@ impl Node {
         let ended = CancellationToken::new();
         let console = console.map(|listener| {
             let readings = Readings::new(ReadingParts {
+                installation: config.installation.clone(),
                 identity,
                 gossip: gossip.clone(),
                 api: api.clone(),
@@ -457,8 +458,7 @@ async fn open_folder(
     config: &ValidConfig,
     environment: &Environment,
 ) -> Result<Arc<DataFolder>, StartError> {
-    let owner =
-        Owner { cluster: config.cluster.clone(), region: config.region.clone(), node: config.node };
+    let owner = config.owner();
     let path = config.data_dir.clone();
     let seeds = Arc::clone(&environment.seeds);
     let disk = environment.storage.disk(&path);

@@ -15,6 +15,7 @@ use super::file::{Archive, Config, Log, Member, Raft, RequestLimits, Route, Tls}
 use super::units::{Size, Span};
 use crate::env::is_address;
 use crate::gateway::{AccessSettings, Advertised};
+use crate::identity::Owner;
 use crate::keys::{Master, MasterSource};
 use crate::raft::{Node, Timings};
 use crate::traces::Collector;
@@ -23,6 +24,8 @@ use crate::traces::Collector;
 #[derive(Debug, Clone)]
 pub struct ValidConfig {
     pub(crate) cluster: String,
+    /// Value of the key `cluster`, without the number of shards.
+    pub(crate) installation: String,
     pub(crate) region: RegionName,
     pub(crate) node: NodeId,
     pub(crate) data_dir: PathBuf,
@@ -117,6 +120,10 @@ impl ValidConfig {
     /// Returns the id of this node.
     pub fn node(&self) -> NodeId {
         self.node
+    }
+    /// Returns this node, as its data folder names it.
+    pub fn owner(&self) -> Owner {
+        Owner { cluster: self.cluster.clone(), region: self.region.clone(), node: self.node }
     }
     /// Returns the addresses on which the node listens.
     pub fn listen(&self) -> Listening {
@@ -221,6 +228,7 @@ impl Config {
         let origins = self.http_origins.iter().map(|text| super::origins::origin(text));
         Ok(ValidConfig {
             cluster,
+            installation: self.cluster.clone(),
             shards: self.shards,
             node: NodeId(self.node),
             listen,

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use super::{Environment, shard_config};
 use crate::config::ValidConfig;
 use crate::env::{Seeds, Storage};
-use crate::identity::{DataFolder, FolderError, Owner};
+use crate::identity::{DataFolder, FolderError};
 use crate::keys::at_rest::{self, AtRest, AtRestError};
 use crate::raft::restore::{TakeOver, commit_all, nodes_in};
 use crate::shard::ShardConfig;
@@ -153,12 +153,7 @@ impl Restore {
         let Environment { seeds, storage, .. } = environment;
         let disk = storage.disk(&config.data_dir);
         check(&config, &*disk, scope)?;
-        let owner = Owner {
-            cluster: config.cluster.clone(),
-            region: config.region.clone(),
-            node: config.node,
-        };
-        let folder = DataFolder::open(&config.data_dir, disk.clone(), &owner, &*seeds)?;
+        let folder = DataFolder::open(&config.data_dir, disk.clone(), &config.owner(), &*seeds)?;
         let claim = Claim { folder, disk: disk.clone(), is_kept: false };
         let at_rest =
             AtRest::of_node(disk.clone(), config.disk_key.as_ref(), seeds.clone()).await?;

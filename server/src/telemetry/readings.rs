@@ -37,9 +37,10 @@ const LINK_STATES: [&str; 3] = ["direct", "relayed", "down"];
 /// Parts of a node that are read.
 #[derive(Clone)]
 pub struct ReadingParts {
+    /// Name of the installation.
+    pub installation: String,
     /// This node.
     pub identity: Arc<Identity>,
-
     /// Its sessions with other regions.
     pub gossip: Gossip,
     /// Its interface for clients.
@@ -91,8 +92,11 @@ impl Readings {
         let identity = &self.0.identity;
         let region = identity.region().to_string();
         let node = identity.node().to_string();
-        let labels = [("region".into(), region.into()), ("node".into(), node.into())];
-        let mut registry = Registry::with_labels(labels.into_iter());
+        // Not `cluster`, which most set-ups of Prometheus use for the Kubernetes cluster.
+        let labels =
+            [("installation", self.0.installation.clone()), ("region", region), ("node", node)];
+        let labels = labels.into_iter().map(|(name, value)| (name.into(), value.into()));
+        let mut registry = Registry::with_labels(labels);
         registry.register_collector(Box::new(OfProcess));
         let ours = registry.sub_registry_with_prefix("anabranch");
         ours.register_collector(Box::new(self));

@@ -55,7 +55,8 @@ impl Scrape {
     async fn of(config: &Config) -> Self {
         let (code, text) = get(config, "/metrics").await;
         assert_eq!(code, 200);
-        let common = format!("region=\"{}\",node=\"{}\"", config.region, config.node);
+        let Config { cluster, region, node, .. } = config;
+        let common = format!("installation={cluster:?},region={region:?},node=\"{node}\"");
         let samples = text.lines().filter(|line| !line.starts_with('#')).map(|line| {
             let (name, value) = line.rsplit_once(' ').unwrap();
             assert!(name.contains(&common), "{line}");
