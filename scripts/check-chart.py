@@ -17,11 +17,13 @@ OTHERS = [
     {"name": "asia", "gossip": ["asia-1.example.com:7103"]},
 ]
 PAGE = (Path(__file__).parents[1] / "docs/deploy/kubernetes.md").read_text()
+EXAMPLES = [yaml.safe_load(block.split("```")[0]) for block in PAGE.split("```yaml")[1:]]
 # Values that must render, with the number of objects that come out.
 GOOD = {
     "defaults": ({}, 8),
     "one of three regions": ({"regions": OTHERS}, 8),
-    "outside clients, as in the manual": (yaml.safe_load(PAGE.split("```yaml")[1].split("```")[0]), 11),
+    "outside clients, as in the manual": (EXAMPLES[0], 11),
+    "a company's rules, as in the manual": (EXAMPLES[1], 8),
     "keys under their new names": (
         {"plan": {"config": 'park-after = "1h"'}, "config": 'suspend-after = "2h"\ntls.revoked = "withdrawn.pem"'},
         8,
@@ -90,6 +92,10 @@ BAD = [
     ({"restore": {"as": "region"}}, "restore.from"),
     ({"restore": {"as": "region", "survivor": 4}}, "no such node"),
     ({"firstNode": 4, "restore": {"from": "/b"}}, "restore.as"),
+    ({"commonLabels": {"app.kubernetes.io/name": "mine"}}, "app.kubernetes.io/name"),
+    ({"probes": {"ready": {}}}, "ready"),
+    ({"patches": [{"kind": "Statefulset", "patch": {}}]}, "kind"),
+    ({"patches": [{"kind": "Service", "name": "us", "patch": {}}]}, "there is no Service us"),
 ]
 
 
@@ -98,12 +104,7 @@ def main(folder: str, binary: str) -> None:
         report = lint(folder, values, strict=True, kube_version=f"v{KUBERNETES}.0")
         complaints = [message["error"] for message in report["messages"] if message["severity"] > 1]
         assert not complaints + report["errors"], (name, complaints, report["errors"])
-        with Chart.load(folder) as chart:
-            rendered = chart.render(values, name="eu", namespace="events")
-        objects = []
-        for path, text in rendered.items():
-            if path.endswith(".yaml"):
-                objects += [item for item in yaml.safe_load_all(text) if item]
+        objects = render(folder, values)
         assert len(objects) == expected, (name, [(item["kind"], item["metadata"]["name"]) for item in objects])
         check_objects(objects)
         check_config(objects, binary)
@@ -111,6 +112,65 @@ def main(folder: str, binary: str) -> None:
     for values, word in BAD:
         refuses(folder, values, word)
     print(f"{len(BAD)} wrong values are refused")
+    check_adapted(folder)
+    check_patches(folder)
+    print("a company's values and patches reach their objects")
+
+
+def render(folder: str, values: dict) -> list[dict]:
+    with Chart.load(folder) as chart:
+        rendered = chart.render(values, name="eu", namespace="events")
+    texts = [text for path, text in rendered.items() if path.endswith(".yaml")]
+    return [item for text in texts for item in yaml.safe_load_all(text) if item]
+
+
+def check_adapted(folder: str) -> None:
+    affinity = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": {}}]}}
+    values = EXAMPLES[1] | {
+        "affinity": affinity,
+        "securityContext": {"privileged": False},
+        "probes": {"startup": {"failureThreshold": 360}},
+        "gossip": {"sourceRanges": ["192.0.2.0/24"]},
+        "config": 'backup.to = "/b"',
+        "verify": {"schedule": "@daily"},
+        "monitoring": {"metrics": True, "alerts": True, "dashboards": True, "docsUrl": "https://git.example/docs/"},
+    }
+    objects = render(folder, values)
+    check_objects(objects)
+    of_kind = {item["kind"]: item["spec"] for item in objects if "spec" in item}
+    node, job = of_kind["StatefulSet"]["template"], of_kind["CronJob"]["jobTemplate"]["spec"]["template"]
+    assert all(item["metadata"]["labels"]["team"] == "events" for item in [*objects, node, job])
+    for pod in node["spec"], job["spec"]:
+        assert (pod["securityContext"], pod["affinity"]) == (values["podSecurityContext"], affinity)
+        assert pod["containers"][0]["securityContext"] == {"privileged": False}
+    own, sidecar = node["spec"]["containers"]
+    assert (own["startupProbe"]["failureThreshold"], own["startupProbe"]["periodSeconds"]) == (360, 5)
+    assert sidecar["name"] == "log-shipper"
+    assert node["spec"]["topologySpreadConstraints"][0]["minDomains"] == 3
+    assert of_kind["Service"]["loadBalancerSourceRanges"] == ["192.0.2.0/24"]
+    alerts = [rule for group in of_kind["PrometheusRule"]["groups"] for rule in group["rules"] if "alert" in rule]
+    assert all(alert["annotations"]["runbook_url"].startswith("https://git.example/docs/runbooks/") for alert in alerts)
+
+
+def check_patches(folder: str) -> None:
+    container = {"name": "anabranch", "args": ["serve"], "livenessProbe": None, "env": [{"name": "A", "value": "1"}]}
+    patches = [
+        {"kind": "StatefulSet", "patch": {"spec": {"minReadySeconds": 0, "template": {"spec": {"containers": [container]}}}}},
+        {"kind": "Service", "patch": {"spec": {"ipFamilyPolicy": "PreferDualStack"}}},
+        {"kind": "Service", "name": "eu", "patch": {"spec": {"sessionAffinity": "ClientIP"}}},
+        {"kind": "Job", "patch": {"spec": {"backoffLimit": 1}}},
+    ]
+    wanted = render(folder, {})
+    for item in wanted:
+        if item["kind"] == "Service":
+            item["spec"]["ipFamilyPolicy"] = "PreferDualStack"
+            item["spec"] |= {"sessionAffinity": "ClientIP"} if item["metadata"]["name"] == "eu" else {}
+        if item["kind"] == "StatefulSet":
+            item["spec"]["minReadySeconds"] = 0
+            (own,) = item["spec"]["template"]["spec"]["containers"]
+            own |= {"args": ["serve"], "env": own["env"] + container["env"]}
+            del own["livenessProbe"]
+    assert render(folder, {"patches": patches}) == wanted
 
 
 def check_objects(objects: list[dict]) -> None:

@@ -64,6 +64,7 @@ start kube-apiserver --etcd-servers $store --bind-address 127.0.0.1 --advertise-
 eventually kubectl get --raw /readyz
 start kube-controller-manager --kubeconfig "$KUBECONFIG" --secure-port 0 --leader-elect=false \
     --controllers statefulset,job,garbagecollector,pvc-protection,serviceaccount
+start kube-scheduler --kubeconfig "$KUBECONFIG" --secure-port 0 --leader-elect=false
 kubectl create namespace events
 kubectl label namespace events pod-security.kubernetes.io/enforce=restricted
 kubectl create -f - <<<'{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "fast"},
@@ -92,6 +93,23 @@ init events site
 upgrade -f "$run/site/eu/values.json" -f scripts/helm-values.yaml
 kubectl create job by-hand --from cronjob/eu-verify
 eventually has_pod by-hand
+
+echo "== upgrade while a node is down"
+ready() {
+    kubectl patch pod "${@:2}" --subresource status -p '{"status":{"conditions":[{"type":"Ready","status":"'"$1"'"}]}}'
+}
+upgrade --set-json 'patches=[{"kind":"StatefulSet","patch":{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}}]'
+eventually ready True eu-{1,2,3}
+ready False eu-1
+refused 'not ready: eu-1\. .*acceptOutage=' upgrade --set stopWithin=61
+upgrade --set "$(grep -o 'acceptOutage=[0-9]*' "$run/refused.log")"
+refused 'not ready: eu-1' upgrade
+# The last pod is replaced first, so an upgrade can repair it.
+ready True eu-1
+ready False eu-3
+upgrade --set stopWithin=61
+ready False eu-{1,2}
+upgrade --set-json 'patches=[]'
 
 echo "== grow the volumes"
 refused 'Forbidden|immutable' upgrade --set storage.size=100Gi
@@ -137,4 +155,26 @@ for _ in 1 2; do "$run/new-site/install" "$run/new" -f scripts/helm-values.yaml 
 eventually kubectl get -n shop pod/eu-{1,2,3} secret/eu-{keys,environment}
 init shop other-site
 refused 'lacks the key' "$run/other-site/install" "$run/new"
+
+echo "== place three nodes on two machines, and then on three"
+add_machine() {
+    kubectl create -f - <<<'{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "'"$1"'",
+        "labels": {"kubernetes.io/hostname": "'"$1"'"}}, "status": {"allocatable": {"cpu": "64", "memory": "64Gi", "pods": "99"}}}'
+    kubectl taint node "$1" node.kubernetes.io/not-ready-
+}
+is_placed() {
+    [ "$(kubectl get pods -l app.kubernetes.io/instance=placed -o 'jsonpath={range .items[*]}{.spec.nodeName}{"\n"}{end}' |
+        sort | xargs)" = "$1" ]
+}
+add_machine one
+add_machine two
+# No driver makes volumes here.
+helm install placed "$run/new" --set-json \
+    'patches=[{"kind":"StatefulSet","patch":{"spec":{"volumeClaimTemplates":null}}}]' \
+    --set-json 'volumes=[{"name":"data","emptyDir":{}}]' >"$run/helm.log"
+eventually is_placed 'one two'
+eventually kubectl wait pod/placed-{1,2,3} --for jsonpath='{.status.conditions[?(@.type=="PodScheduled")]}' --timeout 1s
+is_placed 'one two'
+add_machine three
+eventually is_placed 'one three two'
 echo "passed with Helm $(helm version --short) and $(kube-apiserver --version)"

@@ -118,8 +118,11 @@ gossip:
   hosts: []
   # {node} stands for the number of the node.
   annotations: {}
+  # Networks that the load balancer lets in. Empty: all.
+  sourceRanges: []
 
 # DoNotSchedule or ScheduleAnyway, if two nodes would share a machine or a zone.
+# With DoNotSchedule, each node needs a machine of its own. Zones are filled evenly.
 spread:
   machines: DoNotSchedule
   zones: ScheduleAnyway
@@ -134,11 +137,27 @@ monitoring:
   alerts: false
   # ConfigMap with the dashboards of deploy/grafana/dashboards, for the Grafana sidecar.
   dashboards: false
+  # Address at which you publish the directory docs. The alerts then link to their runbooks there.
+  docsUrl: ""
   # Labels by which the operator and the sidecar find these objects.
   labels: {}
 
+# Number of the one revision that may replace pods although the region loses its majority. The refusal names it.
+acceptOutage: 0
+
+# Labels of all objects and pods.
+commonLabels: {}
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+affinity: {}
+# Each replaces the chart's own as a whole. That of the pod runs as user 65532, which OpenShift forbids.
+podSecurityContext: {}
+securityContext: {}
+# Times and thresholds of the probes startup, liveness and readiness, such as {startup: {failureThreshold: 360}}.
+probes: {}
+
+# Changes to any object, for all that has no value of its own; see docs/deploy/kubernetes.md.
+patches: []

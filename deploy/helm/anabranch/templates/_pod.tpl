@@ -8,12 +8,19 @@ serviceAccountName: {{ $account.name | default .Release.Name | quote }}
 # Variables of a service called anabranch would look like settings.
 enableServiceLinks: false
 securityContext:
+  {{- with .Values.podSecurityContext }}
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
   runAsNonRoot: true
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+  {{- end }}
+{{- with .Values.affinity }}
+affinity: {{ toJson . }}
+{{- end }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -38,9 +45,13 @@ tolerations: {{- toYaml . | nindent 2 }}
 image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
+  {{- with .Values.securityContext }}
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+  {{- end }}
 {{- end -}}
 
 {{- define "anabranch.mounts" -}}
@@ -86,7 +97,7 @@ metadata:
   labels:
     app.kubernetes.io/name: anabranch-job
     app.kubernetes.io/instance: {{ quote $release }}
-    {{- with $values.podLabels }}
+    {{- with merge (dict) ($values.podLabels | default dict) ($values.commonLabels | default dict) }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
   {{- with $values.podAnnotations }}

@@ -26,7 +26,11 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{- include "anabranch.monitoring-labels" . | nindent 4 }}
 spec:
-  {{- .Files.Get "prometheus/alerts.yaml" | nindent 2 }}
+  {{- $rules := .Files.Get "prometheus/alerts.yaml" }}
+  {{- with .Values.monitoring.docsUrl }}
+    {{- $rules = replace "runbook_url: docs/" (print "runbook_url: " (trimSuffix "/" .) "/") $rules }}
+  {{- end }}
+  {{- $rules | nindent 2 }}
 {{- end }}
 {{- if .Values.monitoring.dashboards }}
 ---

@@ -53,6 +53,9 @@ spec:
   {{- if ne $.Values.gossip.type "ClusterIP" }}
   externalTrafficPolicy: Local
   {{- end }}
+  {{- with $.Values.gossip.sourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   selector:
     {{- include "anabranch.selector" $ | nindent 4 }}
     apps.kubernetes.io/pod-index: {{ $node | quote }}

@@ -1,3 +1,19 @@
+{{- define "anabranch.probes" -}}
+# A long log takes time to open. Until then neither of the other probes counts.
+startup:
+  httpGet: {path: /livez, port: console}
+  periodSeconds: 5
+  failureThreshold: 120
+liveness:
+  httpGet: {path: /livez, port: console}
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+readiness:
+  httpGet: {path: /readyz, port: console}
+  periodSeconds: 5
+  timeoutSeconds: 5
+{{- end -}}
 {{- $config := include "anabranch.config" . | fromToml -}}
 {{- $ports := include "anabranch.ports" . | fromJson -}}
 apiVersion: apps/v1
@@ -24,7 +40,7 @@ spec:
         {{- end }}
       annotations:
         # Replaces the pods when the configuration changes.
-        checksum/config: {{ include (print $.Template.BasePath "/config.yaml") . | sha256sum }}
+        checksum/config: {{ include (print $.Template.BasePath "/_config.yaml") . | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -36,6 +52,10 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.machines }}
+          {{- if eq .Values.spread.machines "DoNotSchedule" }}
+          # Without this, the skew counts only the machines that exist.
+          minDomains: {{ .Values.nodes }}
+          {{- end }}
           labelSelector:
             matchLabels: {{- include "anabranch.selector" . | nindent 14 }}
         - topologyKey: topology.kubernetes.io/zone
@@ -72,20 +92,9 @@ spec:
             {{- range $name, $port := $ports }}
             - {name: {{ quote $name }}, containerPort: {{ $port }}{{ if eq $name "gossip" }}, protocol: UDP{{ end }}}
             {{- end }}
-          # A long log takes time to open. Until then neither of the other probes counts.
-          startupProbe:
-            httpGet: {path: /livez, port: console}
-            periodSeconds: 5
-            failureThreshold: 120
-          livenessProbe:
-            httpGet: {path: /livez, port: console}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: {path: /readyz, port: console}
-            periodSeconds: 5
-            timeoutSeconds: 5
+          {{- range $kind, $probe := include "anabranch.probes" . | fromYaml }}
+          {{ $kind }}Probe: {{ merge (get ($.Values.probes | default dict) $kind | default dict | deepCopy) $probe | toJson }}
+          {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /data}
