@@ -46,7 +46,7 @@ STAND_INS = {
     "anabranch": f'exec {shlex.quote(str(Path(BINARY).resolve()))} "$@"',
     "ssh": 'HOST=$1 DESTDIR=$PWD/$1 exec sh -c "$2"',
     "sudo": 'shift; exec "$@"',
-    "systemctl": 'echo "$1 $HOST" >orders; read -r _ <answers',
+    "systemctl": 'echo "$1 $HOST" >orders; read -r code <answers; exit "$code"',
     "sysctl": '[ "$1" != -n ] || echo 212992',
     "useradd": "",
     "chown": "",
@@ -87,7 +87,8 @@ class Machines:
         with open(os.open("orders", os.O_RDWR)) as orders, open(os.open("answers", os.O_RDWR), "w") as answers:
             for verb, host in map(str.split, orders):
                 self.systemctl(verb, host)
-                print(file=answers, flush=True)
+                has_ended = verb == "is-active" and self.running[host].poll() is not None
+                print(int(has_ended), file=answers, flush=True)
 
     def systemctl(self, verb: str, host: str) -> None:
         if verb in ("stop", "restart") and host in self.running:
@@ -203,6 +204,17 @@ def nothing(_: Machines) -> Promise:
     return lambda _: True
 
 
+def a_node_that_cannot_start(machines: Machines) -> Promise:
+    """Repeats an installation that fails. It must not take a second node down."""
+    plan = Path("plan.toml").read_text()
+    edit_plan(plan, re.sub(r"(?m)^archive\..*\n", "", plan))
+    for _ in range(2):
+        assert "node 1 does not start" in sh("! site/install eu-1 eu-2 eu-3 2>&1")
+    assert "nodes [1] do not serve" in sh("! site/install eu-2 2>&1")
+    edit_plan(Path("plan.toml").read_text(), plan)
+    return nothing(machines)
+
+
 def a_disk(machines: Machines) -> Promise:
     machines.destroy("eu-1", folder="data")
     machines.start("eu-1")
@@ -267,7 +279,7 @@ def drill(machines: Machines, load: Load) -> None:
     print("| lost | all nodes serve after | appends in `eu` paused | acknowledged so far | lost | doubled |")
     held = stored("eu-3")
     gone: set[str] = set()
-    for disaster in (nothing, a_disk, a_quorum, a_region, everything):
+    for disaster in (nothing, a_node_that_cannot_start, a_disk, a_quorum, a_region, everything):
         await_backup()
         load.await_appends()
         began = time.time()

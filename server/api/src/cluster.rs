@@ -1,5 +1,6 @@
 //! The service `anabranch.v1.Cluster`.
 
+mod majority;
 mod survey;
 mod upgrade;
 
@@ -253,19 +254,19 @@ async fn change_here(
 ) -> Result<Response<v1::ChangeMembershipResponse>, Status> {
     let voters = members_of("voters", message.voters)?;
     let moved = members_of("moved", message.moved)?;
-    let left = deadline.saturating_duration_since(Instant::now());
+    let left = || deadline.saturating_duration_since(Instant::now());
     let raft = shard.raft();
     let (ids, changed) = if moved.is_empty() {
-        (voters.keys().copied().collect(), raft.change_membership(voters, left).await)
+        majority::await_majority(raft, &voters, deadline).await?;
+        (voters.keys().copied().collect(), raft.change_membership(voters, left()).await)
     } else if voters.is_empty() {
-        (raft.status().voters.into_keys().collect(), raft.move_voters(moved, left).await)
+        (raft.status().voters.into_keys().collect(), raft.move_voters(moved, left()).await)
     } else {
         return Err(invalid("moved", "cannot be set together with voters", 0, 0));
     };
     changed.map_err(of_membership)?;
     // Until its first command, a log needs every voter. A guest that lacks an invitation stays unborn.
-    let left = deadline.saturating_duration_since(Instant::now());
-    let _ = tokio::time::timeout(BORN_WITHIN.min(left / 2), shard.born()).await;
+    let _ = tokio::time::timeout(BORN_WITHIN.min(left() / 2), shard.born()).await;
     Ok(Response::new(v1::ChangeMembershipResponse { voters: ids }))
 }
 

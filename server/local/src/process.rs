@@ -18,6 +18,8 @@ pub fn command(binary: &Path) -> Command {
             command.env_remove(name);
         }
     }
+    // A closed terminal must leave no node behind.
+    command.env("ANABRANCH_STOP_ON_HANGUP", "true");
     command
 }
 

@@ -1,5 +1,7 @@
 //! `anabranch members`.
 
+mod stopping;
+
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,6 +28,7 @@ use super::status;
 ///
 /// To add a node, start it with `join = true` first, then name it in --voters. It catches up and then
 /// votes. A node that is no longer named leaves the region. The region accepts writes during the change.
+/// The change is refused unless a majority of the new voters answers.
 ///
 /// To give a node new addresses, write them into `nodes`, restart the node, and name it in --move.
 #[derive(Debug, clap::Args)]
@@ -37,10 +40,15 @@ pub struct Args {
     #[arg(long = "move", value_name = "IDS", value_delimiter = ',')]
     #[arg(requires = "config", conflicts_with = "voters")]
     moved: Vec<u64>,
+    /// Ids of nodes that you want to stop, separated by commas; exits with code 1 unless the other voters keep a
+    /// majority. With fewer than 3 voters, all others must serve
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    #[arg(requires = "config", conflicts_with_all = ["voters", "moved", "json"])]
+    ok_to_stop: Vec<u64>,
     /// Configuration file of a node of the region; it has the addresses of the nodes and the certificate
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Longest time for new nodes to catch up, in seconds
+    /// Longest time for nodes to catch up, in seconds
     #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u64>, default_value_t = 60)]
     within: u64,
     /// Print the result as JSON
@@ -57,6 +65,12 @@ const ASK_AGAIN: Duration = Duration::from_millis(300);
 /// Shows the members, after a change if one was requested.
 pub async fn run(args: Args) -> Result<Exit> {
     let shards = match &args.config {
+        Some(config) if !args.ok_to_stop.is_empty() => {
+            let region = Region::read(config)?;
+            args.ok_to_stop.iter().try_for_each(|id| member(*id, &region.nodes).map(drop))?;
+            stopping::check(&region, &args.ok_to_stop, Duration::from_secs(args.within)).await?;
+            return Ok(Exit::Done);
+        }
         Some(config) => Region::read(config)?.members(&args).await?,
         None => {
             let answers = status::ask_all(&args.connect).await.into_iter();

@@ -11,6 +11,7 @@ use anabranch_server::env::{OffsetClock, RealStorage, forbid_core_dumps, memory_
 use anabranch_server::node::{Environment, INHERITED_OPEN, Node, looks_inherited};
 use anabranch_server::telemetry::log_to_stderr;
 use anyhow::{Context, Result};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Exit;
 use super::print::clean;
@@ -22,12 +23,13 @@ use super::stop::Stop;
 /// the file.
 ///
 /// SIGTERM or SIGINT (Ctrl-C) shuts the node down in an orderly way. A second signal stops it at once.
+/// SIGHUP makes it read its certificates again, which it also does by itself when the files change.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Configuration file; docs/reference/configuration.md lists its keys
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE", default_value = "node.toml")]
     config: PathBuf,
-    /// Check the configuration, certificates, keys, stores and this machine's limits, print the values in
+    /// Check the configuration, certificates, keys, data directory, stores and this machine's limits, print the values in
     /// effect, and exit
     #[arg(long)]
     check: bool,
@@ -39,6 +41,9 @@ pub struct Args {
     // Deliberately neither a key nor a variable, so that no forgotten setting can set a clock wrong.
     #[arg(long, value_name = "FILE", hide = true)]
     test_clock_offset: Option<PathBuf>,
+    /// For programs that start nodes: the node ends with their terminal
+    #[arg(long, env = "ANABRANCH_STOP_ON_HANGUP", hide = true)]
+    stop_on_hangup: bool,
     #[command(flatten)]
     overrides: Overrides,
 }
@@ -61,6 +66,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let config = config.with_memory_granted(memory_granted());
     if args.check {
         check::files(&effective, &config).await?;
+        check::owner(&effective, &config).context(START)?;
         let mut warnings = Vec::new();
         if is_open {
             warnings.push(OPEN.to_owned());
@@ -99,6 +105,8 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     let environment = environment(args.test_clock_offset)?;
     let mut stop = Stop::listen()?;
+    let hangups = (!args.stop_on_hangup).then(|| signal(SignalKind::hangup()));
+    let hangups = hangups.transpose().context("listen for SIGHUP")?;
     let node = tokio::select! {
         biased;
         () = stop.asked() => return Ok(Exit::Done),
@@ -107,7 +115,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let exit = tokio::select! {
         biased;
         () = stop.asked() => Exit::Done,
-        () = node.follow_certificates() => unreachable!("certificates are followed for ever"),
+        () = follow_certificates(&node, hangups) => unreachable!("certificates are followed for ever"),
         reason = node.failed() => {
             tracing::error!(reason, "the node cannot continue and stops; see docs/runbooks/README.md");
             Exit::Stopped
@@ -118,6 +126,19 @@ pub async fn run(args: Args) -> Result<Exit> {
         biased;
         () = stop.asked() => Ok(Exit::Failed),
         () = node.drain() => Ok(exit),
+    }
+}
+
+/// Follows the certificate files, and begins anew at each of the `hangups`. Never returns.
+async fn follow_certificates(node: &Node, hangups: Option<Signal>) {
+    let Some(mut hangups) = hangups else { return node.follow_certificates().await };
+    loop {
+        tokio::select! {
+            Some(()) = hangups.recv() => {
+                tracing::info!("SIGHUP: reading the certificates again; other settings need a restart");
+            }
+            () = node.follow_certificates() => {}
+        }
     }
 }
 

@@ -41,6 +41,7 @@ mod rules;
 mod schemas;
 mod session;
 mod shards;
+mod slips;
 mod survivor;
 mod traces;
 mod transactions;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use anabranch_local::process::Signal;
 pub use anabranch_local::wait::eventually;
 use anabranch_local::{Plan, Process};
 use anabranch_server::config::{Config, Peer};
@@ -114,6 +115,11 @@ impl Region {
     /// Returns the id of the running process.
     pub fn pid(&self) -> u32 {
         self.process.as_ref().unwrap().0.id()
+    }
+
+    /// Sends a signal to the node.
+    pub fn signal(&mut self, signal: Signal) {
+        self.process.as_mut().unwrap().signal(signal).unwrap();
     }
 
     /// Kills the node, as a crash does.

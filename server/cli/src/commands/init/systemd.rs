@@ -36,7 +36,10 @@ pub fn write(out: &Path, regions: &[Region], secrets: &Secrets) -> Result<String
         for node in &region.nodes {
             let data_dir = node.config.data_dir.to_string_lossy();
             let api = node.member()?.api;
-            let fill = |text: &str| text.replace("@DATA@", &data_dir).replace("@API@", &api);
+            let fill = |text: &str| {
+                let text = text.replace("@DATA@", &data_dir).replace("@API@", &api);
+                text.replace("@NODE@", &node.id.to_string())
+            };
             files.extend([
                 ("host", format!("{}\n", node.host)),
                 ("node.toml", format!("# Made by `anabranch init`, from a plan.\n{}", node.file)),

@@ -9,7 +9,8 @@ use anabranch_backup::Place;
 use anabranch_gossip::TlsIdentity;
 use anabranch_gossip::dev_ca::names_host;
 use anabranch_server::config::{Config, ConfigError, ValidConfig};
-use anabranch_server::env::raise_open_files;
+use anabranch_server::env::{RealStorage, Storage, raise_open_files};
+use anabranch_server::identity::{DataFolder, FolderError};
 use anabranch_server::keys::MasterSource;
 use anabranch_server::node::Certificates;
 use futures_util::future::join_all;
@@ -53,6 +54,15 @@ pub async fn files(config: &Config, valid: &ValidConfig) -> Result<(), ConfigErr
         });
     }
     Ok(())
+}
+
+/// Refuses the data folder of another node. One that cannot be read gets a warning from [`surroundings`].
+pub fn owner(config: &Config, valid: &ValidConfig) -> Result<(), FolderError> {
+    let folder = &config.data_dir;
+    match DataFolder::check(folder, &*RealStorage.disk(folder), &valid.owner()) {
+        Err(FolderError::Io { .. }) => Ok(()),
+        checked => checked,
+    }
 }
 
 /// Returns the warnings of every start. First raises the limit on open files as far as the system allows.

@@ -1,15 +1,16 @@
 #!/bin/sh
 # Sets up each node in turn, with the anabranch of this machine. Needs ssh as root, or with sudo and no password.
 #
-#     install [--stopped] [NODE...]
+#     install [--stopped | --force] [NODE...]
 #
+# It restarts no node that its region needs for a majority, except with --force.
 # With --stopped, the nodes are left stopped, as a restore needs them.
 set -eu
 site=$(cd "$(dirname "$0")" && pwd)
 binary=$(command -v anabranch) || { echo "error: anabranch is not in PATH" >&2 && exit 1; }
 folder=$(cd "$(dirname "$binary")" && pwd)
 mode=
-if [ "${1:-}" = --stopped ]; then mode=$1 && shift; fi
+case ${1:-} in --stopped | --force) mode=$1 && shift ;; esac
 [ $# != 0 ] || set -- @NODES@
 
 # shellcheck disable=SC2016

@@ -11,20 +11,16 @@ refuse() {
     exit 1
 }
 
-identity() {
-    sed '/^\[/q' "$1/node.toml" | grep -E '^(cluster|region|node) =' | sort
-}
-
 for key in disk.key master.key; do
     if [ -e "$etc/$key" ] && [ -e "$from/$key" ] && ! head -n 1 "$etc/$key" | grep -qxFf - "$from/$key"; then
         refuse "the new $key lacks the key in $etc/$key, which the data needs"
     fi
 done
-if [ -e @DATA@/identity.toml ] && [ -e "$etc/node.toml" ] && [ "$(identity "$etc")" != "$(identity "$from")" ]; then
-    refuse "this machine has the data of another node; has the order of hosts changed?"
-fi
 
-id anabranch >/dev/null 2>&1 || useradd --system --user-group --home-dir @DATA@ --shell /usr/sbin/nologin anabranch
+# A shared folder compares the ids of users, so all hosts need the same one.
+id anabranch >/dev/null 2>&1 ||
+    useradd --system --uid 65532 --user-group --home-dir @DATA@ --shell /usr/sbin/nologin anabranch ||
+    refuse "create the user and the group anabranch yourself, with the same id on all hosts"
 mkdir -p @DATA@ "$etc" "$root/etc/sysctl.d" "$root/etc/systemd/system" "$root/usr/local/bin"
 chown anabranch:anabranch @DATA@
 chmod 700 @DATA@
@@ -43,6 +39,10 @@ chmod -R g+rX,g-w,o= "$new" "$etc"
 
 served=false
 if "$etc/run" health >/dev/null 2>&1; then served=true; fi
+if $served && [ -z "${1:-}" ]; then
+    "$new/run" members --ok-to-stop @NODE@ --within 20 >/dev/null ||
+        refuse "node @NODE@ was not changed; install or repair the other nodes first, or accept an outage with --force"
+fi
 install -m 755 "$new/anabranch" "$root/usr/local/bin/anabranch"
 install -m 644 "$new/anabranch.service" "$root/etc/systemd/system/anabranch.service"
 rm "$new/anabranch" "$new/anabranch.service" "$new/set-up"
@@ -56,9 +56,10 @@ fi
 systemctl restart anabranch
 
 # The next node must not stop before this one serves again. A new node cannot serve until the others run.
-$served || exit 0
+if $served; then sign=health; else sign=status; fi
 for _ in $(seq 600); do
-    "$etc/run" health >/dev/null 2>&1 && exit
+    "$etc/run" $sign >/dev/null 2>&1 && exit
+    systemctl is-active --quiet anabranch || refuse "node @NODE@ does not start; see journalctl -u anabranch"
     sleep 1
 done
-"$etc/run" health
+"$etc/run" $sign
