@@ -17,6 +17,8 @@ use crate::cluster::{ASK_AGAIN, Cast, Network, REGIONS, all_places};
 /// Beginnings of the names of the streams that are written without a ledger.
 pub(super) const UNRECORDED: [&str; 9] =
     ["$access", "$audit", "$retention", "few", "brief", "cut", "stays", "basket", "claim"];
+/// Beginnings of the names of the streams in which clients or retention policies delete events.
+pub(super) const DELETED: [&str; 6] = ["few-", "brief-", "cut-", "set-", "basket-", "claim-"];
 /// Number of churners in each region.
 const CHURNERS: u32 = 7;
 /// Longest pause of a writer in the first half of the run.

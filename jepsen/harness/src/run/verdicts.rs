@@ -1,6 +1,7 @@
 //! Gathers the reports that the oracle and the checkers need beyond the evidence, and checks the laws.
 
-use anabranch_client::{Cursor, Order};
+use anabranch_client::{Cursor, Dot, Order};
+use anabranch_history::checks::deletion::Stored;
 use anabranch_history::checks::{self, Verdict};
 use anabranch_history::{Evidence, Reports};
 use anabranch_workload::probes;
@@ -35,12 +36,22 @@ pub(super) async fn reports(
     let log = region.read_log(0, evidence.prints[&node].events, settings.patience).await;
     let log = log.with_context(|| format!("read the log of {node}"))?;
     Ok(Reports {
+        lost_deletions: lost_deletions(&log, evidence),
         logs: [(node, log)].into(),
         reference: Some(name.to_owned()),
         unrecorded: clients::UNRECORDED.into(),
         readings,
         ..Reports::default()
     })
+}
+
+/// Returns the events that a lost region may have deleted. Its killed nodes cannot say which ones it has.
+fn lost_deletions(log: &[Stored], evidence: &Evidence) -> Vec<Dot> {
+    let has_loss = !evidence.expectations.forgetful().is_empty();
+    let may_be_deleted = |one: &&Stored| {
+        has_loss && clients::DELETED.iter().any(|start| one.event.stream.starts_with(start))
+    };
+    log.iter().filter(may_be_deleted).map(|one| one.dot.clone()).collect()
 }
 
 /// Runs all checkers. A law whose clients did not run is left out, unless it is broken.
