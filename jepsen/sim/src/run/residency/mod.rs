@@ -22,6 +22,7 @@ use super::Run;
 use super::hosts::{Shared, Stage};
 use super::workloads::{Program, Setup};
 use crate::cluster::{SimSites, region_name};
+use crate::feature::Feature;
 use crate::world::seeds;
 use rules::Cast;
 
@@ -37,6 +38,7 @@ struct Actor {
     cast: Cast,
     has_subjects: bool,
     has_shards: bool,
+    has_default_home: bool,
     sites: SimSites,
     client: Client,
     random: SmallRng,
@@ -53,6 +55,7 @@ pub(super) fn clients(setup: &Setup<'_>) -> Program {
     let cast = Cast::new(cluster.shape(), plan);
     let has_subjects = cluster.shape().forgets;
     let has_shards = cluster.shape().shards.is_some();
+    let has_default_home = setup.features.has(Feature::DefaultHome);
     let founds_group = seeds::rng(seed, "group").random_range(0..sites.regions().len()) == home;
     let sightings = Arc::clone(cluster.sightings());
     let actor = move |role: &str| {
@@ -64,6 +67,7 @@ pub(super) fn clients(setup: &Setup<'_>) -> Program {
             cast: cast.clone(),
             has_subjects,
             has_shards,
+            has_default_home,
             sites: sites.clone(),
             client: sites.client(Wanted { home, roams: false, seed: random.random() }),
             random,

@@ -116,7 +116,8 @@ impl Actor {
                 // A client reads the rule in the first shard, so another one may still lack it.
                 holders: self.cast.holders(category(stream)).filter(|_| !self.has_shards),
                 is_encrypted,
-                may_be_forwarded: streams.iter().any(|it| [HOMED, HUB].contains(&category(it))),
+                may_be_forwarded: streams.iter().any(|it| [HOMED, HUB].contains(&category(it)))
+                    || (self.has_default_home && category(stream) == MOVING),
                 outcome: Outcome::Unknown,
                 copies: None,
             });
