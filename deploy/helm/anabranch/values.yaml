@@ -153,11 +153,11 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 affinity: {}
-# Each replaces the chart's own as a whole. That of the pod runs as user 65532, which OpenShift forbids.
+# Each of these two replaces the chart's own context as a whole. The chart runs pods as user 65532, which OpenShift forbids.
 podSecurityContext: {}
 securityContext: {}
 # Times and thresholds of the probes startup, liveness and readiness, such as {startup: {failureThreshold: 360}}.
 probes: {}
 
-# Changes to any object, for all that has no value of its own; see docs/deploy/kubernetes.md.
+# Changes to any object. Use them for settings that have no value here; see docs/deploy/kubernetes.md.
 patches: []
