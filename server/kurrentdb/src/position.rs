@@ -178,6 +178,11 @@ fn place_of(region: &Region, position: u64, side: Side) -> Result<Place, Status>
         return Ok(Place { log: Log::Global, events: events(mark) });
     } else if position < GLOBAL_END && !is_admitted(region) {
         return Err(not_admitted());
+    } else if position >= GLOBAL_END && region.membership().statuses().count() > 1 {
+        // This region cannot tell if it has missed the first words of another one.
+        return Err(Status::unavailable(format!(
+            "position {position} is of a region that this one has not heard from yet, or of another installation"
+        )));
     } else {
         "is of a region that is not known here"
     };
@@ -306,6 +311,18 @@ mod tests {
         let site = Site::new("eu", &["eu"], 4);
         let marks = site.state.region(|region| [false, true].map(|short| Mark::own(region, short)));
         assert_eq!(marks, [Mark::long(&origin("eu")), Mark::of(&origin("eu"))].map(Some));
+    }
+
+    #[test]
+    fn a_position_of_a_region_that_was_not_heard_yet_may_be_tried_again() {
+        let unheard = Origin { incarnation: Incarnation(77), ..origin("us") };
+        let position = Mark::of(&unheard).position(3);
+        let code = |members| {
+            let place = |region: &Region| place_of(region, position, Side::After);
+            Site::new("eu", members, 4).state.region(place).unwrap_err().code()
+        };
+        assert_eq!(code(&["eu", "us"]), tonic::Code::Unavailable);
+        assert_eq!(code(&["eu"]), tonic::Code::InvalidArgument);
     }
 
     #[test]
