@@ -1,11 +1,17 @@
 """The requests of tools that manage topics and groups."""
 
-from contextlib import closing
+from contextlib import closing, suppress
 
 from cluster import SOON, eventually
 from confluent_kafka import ConsumerGroupState
 from confluent_kafka.admin import ConfigResource, NewPartitions, OffsetSpec, ResourceType
+from kafka import KafkaAdminClient
+from kafka.admin import ACLFilter, ACLOperation, ACLPermissionType, ACLResourcePatternType, ResourcePatternFilter
+from kafka.admin import ResourceType as AclResource
+from kafka.errors import SecurityDisabledError
 from librdkafka import numbered, refused, result, send, take, values
+from records import ONE_BATCH
+from topics import create, settings
 
 
 def topics_are_created_and_grow(world):
@@ -77,4 +83,29 @@ def offsets_are_found_by_time(world):
     return "in both kinds of topic"
 
 
+def only_the_wrong_records_of_a_batch_are_named(world):
+    topic = world.await_topic(create(world.us, "keyed", {"cleanup.policy": "compact"}), 1)
+    producer = world.us.producer(**ONE_BATCH)
+    producer.list_topics(topic, SOON)
+    errors = []
+    for nth in range(20):
+        producer.produce(topic, "value", "key" if nth % 10 else None, on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(SOON) == 0
+    assert [nth for nth, error in enumerate(errors) if error.name() == "INVALID_RECORD"] == [0, 10], errors
+    return "by their places"
+
+
+def consoles_get_their_answers(world):
+    us = world.us
+    assert settings(us, "1", ResourceType.BROKER)["advertised.listeners"] == f"CLIENT://{us.brokers}"
+    with closing(KafkaAdminClient(bootstrap_servers=us.brokers)) as admin:
+        assert "anabranch" in str(admin.describe_log_dirs())
+        anything = ResourcePatternFilter(AclResource.ANY, None, ACLResourcePatternType.ANY)
+        with suppress(SecurityDisabledError):
+            acls = admin.describe_acls(ACLFilter(None, None, ACLOperation.ANY, ACLPermissionType.ANY, anything))
+            raise AssertionError(f"expected an error, got {acls}")
+    return "DescribeAcls, DescribeLogDirs, and the listener of a broker"
+
+
 CHECKS = [topics_are_created_and_grow, groups_are_listed_described_and_deleted, offsets_are_found_by_time]
+CHECKS += [only_the_wrong_records_of_a_batch_are_named, consoles_get_their_answers]

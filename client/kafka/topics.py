@@ -58,13 +58,16 @@ def await_offsets(region: Region, topic: str, start: int, expected: list[int]) -
 
 def settings_are_obeyed_or_refused_by_name(world: World) -> str:
     eu, us, _ = world.regions
-    wrong = {"no.such": "1", "max.message.bytes": "10000000", "retention.ms": "soon", "compression.type": "gzip"}
-    wrong |= {"min.insync.replicas": "2", "unclean.leader.election.enable": "true", "segment.bytes": "100"}
+    wrong = {"no.such": "1", "max.message.bytes": "-1", "retention.ms": "soon", "compression.type": "zip"}
+    wrong |= {"min.insync.replicas": "3", "unclean.leader.election.enable": "true", "segment.bytes": "100"}
     for key, value in wrong.items():
         error = error_of(partial(create, us, "tuned", {key: value}))
         assert error.name() == "INVALID_CONFIG" and key in error.str(), error
+    copied = {"compression.type": "lz4", "max.message.bytes": "2097152", "segment.index.bytes": "10485760"}
+    copied |= {"preallocate": "false", "local.retention.ms": "-2", "min.insync.replicas": "2"}
+    assert settings(eu, world.await_topic(create(us, "mirrored", copied), 1)) == {"min.insync.replicas": "2"}
     given = {"max.message.bytes": "2000", "message.timestamp.before.max.ms": "3600000"}
-    # Only eu has three nodes. Kafka Streams sets this size.
+    # Kafka Streams sets this size.
     given |= {"min.insync.replicas": "2", "segment.bytes": "52428800"}
     topic = world.await_topic(create(eu, "tuned", given), 1)
     assert settings(us, topic) == given

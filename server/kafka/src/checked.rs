@@ -12,7 +12,7 @@ use anabranch_core::{Event, Limits, Refusal};
 use anabranch_engine::gateway::{AppendError, validate};
 
 use super::batch::{Batch, at_most};
-use super::configs::check_record;
+use super::configs::check_records;
 use super::connection::Session;
 use super::produce::submission;
 use super::record::{events_with_subjects, timed};
@@ -97,8 +97,8 @@ impl Session {
             self.kafka.state().region(|region| region.format().allows(Feature::CONDITIONS));
         let events_of = move |stream: &str, part: &Batch| {
             let records = part.records()?;
+            check_records(&settings, now_ms, &records)?;
             for record in &records {
-                check_record(&settings, now_ms, record.key.is_some(), record.timestamp)?;
                 if is_for_old {
                     let bytes =
                         record.key.as_deref().map_or(0, <[u8]>::len) + record.headers.len() - 1;
@@ -125,14 +125,20 @@ impl Session {
         let mut checked =
             if takes_long { account.append_work(move |_| read()).await } else { read() }?;
         if is_transactional || checked.events.is_none() {
+            let mut before = 0;
             for part in &checked.parts {
                 let events = match checked.events.take() {
                     Some(events) => events,
                     None => {
                         tokio::task::yield_now().await;
-                        timed(part, events_of(&checked.stream, part)?)
+                        let events = events_of(&checked.stream, part).map_err(|mut fault| {
+                            fault.3.iter_mut().for_each(|nth| *nth += before);
+                            fault
+                        });
+                        timed(part, events?)
                     }
                 };
+                before += part.count as i32;
                 self.check_ahead(part, events).await?;
             }
         }

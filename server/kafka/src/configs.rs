@@ -8,7 +8,9 @@ use anabranch_core::retention::Scope;
 use anabranch_core::topic::{Configs, KNOWN, MIN_REGIONS, Settings, Values};
 
 use super::Kafka;
+use super::batch::Record;
 use super::connection::Session;
+use super::inert::is_inert;
 use super::residency::HOLDERS_SETTING;
 use super::wire::{Fault, In, Out, Read};
 
@@ -40,16 +42,25 @@ pub(super) type Entry = (&'static str, String, i8);
 /// Name, operation and value.
 pub(super) type Edit = (String, i8, Option<String>);
 
-/// Refuses a record that the settings of its topic do not allow.
-pub(super) fn check_record(
+/// Refuses records that the settings of their topic do not allow. The fault names all of them, and the reason of the first.
+pub(super) fn check_records(
     settings: &Settings,
     now_ms: u64,
-    has_key: bool,
-    timestamp: i64,
+    records: &[Record],
 ) -> Result<(), Fault> {
-    if settings.compacts && !has_key {
+    let mut wrong = (0..)
+        .zip(records)
+        .filter_map(|(nth, record)| Some((nth, check_record(settings, now_ms, record).err()?)));
+    let Some((first, mut fault)) = wrong.next() else { return Ok(()) };
+    fault.3 = [first].into_iter().chain(wrong.map(|(nth, _)| nth)).collect();
+    Err(fault)
+}
+
+fn check_record(settings: &Settings, now_ms: u64, record: &Record) -> Result<(), Fault> {
+    if settings.compacts && record.key.is_none() {
         return Err(Fault::new(Code::InvalidRecord, "a record of a compacted topic needs a key"));
     }
+    let timestamp = record.timestamp;
     let least = now_ms.saturating_sub(settings.before_ms);
     let most = now_ms.saturating_add(settings.after_ms);
     let is_outside = u64::try_from(timestamp).is_ok_and(|ms| !(least..=most).contains(&ms));
@@ -69,6 +80,31 @@ pub(super) fn entries(configs: &Configs) -> Vec<Entry> {
     all.collect()
 }
 
+/// Type of a setting, with its number in Kafka.
+#[derive(Clone, Copy)]
+enum Type {
+    Boolean = 1,
+    String = 2,
+    Int = 3,
+    Long = 5,
+    Double = 6,
+    List = 7,
+}
+
+fn type_of(name: &str) -> Type {
+    let of_topics = DEFAULTS.iter().find(|row| row.0 == name).map_or(name, |row| row.1);
+    match (name, KNOWN.iter().find(|row| row.0 == of_topics).map(|row| row.2)) {
+        ("auto.create.topics.enable" | "delete.topic.enable", _)
+        | (_, Some(Values::OneOf(["false"]))) => Type::Boolean,
+        ("num.partitions" | "default.replication.factor", _) => Type::Int,
+        (_, Some(Values::Number(_, most))) if most <= i32::MAX.into() => Type::Int,
+        (_, Some(Values::Number(..))) => Type::Long,
+        (_, Some(Values::Ratio)) => Type::Double,
+        (_, Some(Values::AnyOf(_))) => Type::List,
+        (_, Some(Values::OneOf(_)) | None) => Type::String,
+    }
+}
+
 /// Reads a name and a value.
 pub(super) fn read_set(from: &mut In) -> Read<Edit> {
     Ok((from.text()?, SET, from.optional_text()?))
@@ -80,6 +116,7 @@ pub(super) fn edited(mut configs: Configs, edits: &[Edit]) -> Result<Configs, Fa
         let known = KNOWN.iter().find(|(known, ..)| known == name);
         match (*operation, value, known) {
             (DELETE, ..) | (SET, None, _) => configs.remove(name),
+            (SET, Some(value), _) if is_inert(name, value) => configs.remove(name),
             (SET, Some(value), _) => configs.insert(name.clone(), value.trim().to_owned()),
             (APPEND | SUBTRACT, Some(value), Some((_, default, Values::AnyOf(_)))) => {
                 let named = || value.split(',').map(str::trim);
@@ -107,8 +144,8 @@ fn check(configs: &Configs) -> Result<(), Fault> {
 impl Kafka {
     /// Refuses an edit that asks for more copies than a quorum of this region has, or for more regions than there are.
     pub(super) fn check_quorum(&self, edits: &[Edit]) -> Result<(), Fault> {
-        let quorum =
-            self.gateway().neighbours().iter().filter(|node| node.is_voter).count() / 2 + 1;
+        let voters = self.gateway().neighbours().iter().filter(|node| node.is_voter).count();
+        let quorum = voters / 2 + 1;
         let (members, format) =
             self.state().region(|region| (region.members().len(), region.format()));
         for (name, _, value) in edits.iter().filter(|(_, operation, _)| *operation == SET) {
@@ -116,7 +153,8 @@ impl Kafka {
                 continue;
             };
             let why = match name.as_str() {
-                "min.insync.replicas" if copies > quorum => {
+                // As in Kafka, all replicas are always enough.
+                "min.insync.replicas" if copies.min(voters) > quorum => {
                     format!("{name} is {copies}, but this region's quorum is {quorum}")
                 }
                 MIN_REGIONS if !format.allows(Feature::TOPIC_REGIONS) => {
@@ -150,7 +188,9 @@ impl Kafka {
         all
     }
 
-    fn entries_of_broker(&self) -> Vec<Entry> {
+    fn entries_of_broker(&self, id: &str) -> Vec<Entry> {
+        let broker = self.brokers().into_iter().find(|broker| id.parse() == Ok(broker.id));
+        let listener = broker.map(|it| ("advertised.listeners", format!("CLIENT://{it}")));
         let own = [
             ("auto.create.topics.enable", (self.auto_partitions > 0).to_string()),
             ("num.partitions", self.auto_partitions.max(1).to_string()),
@@ -160,7 +200,11 @@ impl Kafka {
         let defaults = DEFAULTS.into_iter().filter_map(|(name, of_topics)| {
             KNOWN.iter().find(|row| row.0 == of_topics).map(|row| (name, row.1.to_owned()))
         });
-        own.into_iter().chain(defaults).map(|(name, value)| (name, value, OF_BROKER)).collect()
+        own.into_iter()
+            .chain(listener)
+            .chain(defaults)
+            .map(|(name, value)| (name, value, OF_BROKER))
+            .collect()
     }
 }
 
@@ -177,7 +221,7 @@ pub(super) async fn describe(session: &mut Session, mut from: In, out: &mut Out)
             TOPIC => {
                 session.partitions(&name, counted).await.map(|_| kafka.entries_of_topic(&name))
             }
-            BROKER => Ok(kafka.entries_of_broker()),
+            BROKER => Ok(kafka.entries_of_broker(&name)),
             _ => Ok(Vec::new()),
         };
         let fault = found.as_ref().err().copied().map(Fault::from);
@@ -187,11 +231,11 @@ pub(super) async fn describe(session: &mut Session, mut from: In, out: &mut Out)
         out.fault(0, fault.as_ref()).i8(kind).text(&name);
         out.structs(found, |out, (key, value, source)| {
             out.text(key).text(&value).bool(source == OF_BROKER);
-            // It is not a secret, and has no synonyms, type or description.
+            // It is not a secret, and has no synonyms or description.
             if out.version == 0 { out.bool(source == DEFAULT) } else { out.i8(source) }
                 .bool(false)
                 .since(1, |out| out.length(0))
-                .since(3, |out| out.i8(0).null_text())
+                .since(3, |out| out.i8(type_of(key) as i8).null_text())
         });
         out.tags();
     }

@@ -21,8 +21,8 @@ use super::login::Sasl;
 use super::sequences::Outcomes;
 use super::wire::{Broken, In, Out, Read};
 use super::{
-    Kafka, admin, brokers, configs, deletion, epochs, fetch, groups, list_offsets, login, produce,
-    progress, topics, transactions,
+    Kafka, admin, brokers, configs, consoles, deletion, epochs, fetch, groups, list_offsets, login,
+    produce, progress, topics, transactions,
 };
 
 /// Bytes of a request before the log-in, and after it.
@@ -92,8 +92,10 @@ const WORK: &[Served] = served! {
     25, 0..=3, 3, transactions::add_offsets;
     26, 0..=3, 3, transactions::end;
     28, 0..=4, 3, progress::commit_in_transaction;
+    29, 0..=3, 2, consoles::describe_acls;
     32, 0..=4, 4, configs::describe;
     33, 0..=2, 2, configs::alter;
+    35, 0..=4, 2, consoles::describe_log_dirs;
     37, 0..=3, 2, admin::create_partitions;
     42, 0..=2, 2, groups::delete;
     44, 0..=1, 1, configs::alter_some;

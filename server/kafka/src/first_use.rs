@@ -57,7 +57,7 @@ impl Session {
         match Box::pin(self.create(topic, partitions, &Configs::new(), false)).await {
             Ok(()) | Err(Fault(Code::TopicAlreadyExists, ..)) => Ok(()),
             // A region is away. No record was written, and the client asks again.
-            Err(Fault(Code::RequestTimedOut | Code::InvalidRequest, why, _)) => {
+            Err(Fault(Code::RequestTimedOut | Code::InvalidRequest, why, ..)) => {
                 Err(Fault::new(Code::UnknownTopicOrPartition, why))
             }
             Err(fault) => Err(fault),

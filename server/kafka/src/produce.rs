@@ -144,8 +144,11 @@ fn write_ack<'a>(out: &'a mut Out, ack: &Result<Ack, Fault>) -> &'a mut Out {
         *ack.as_ref().unwrap_or(&Ack { offset: -1, append_time: -1, first: -1 });
     out.code(fault.map(|fault| fault.0)).i64(offset);
     out.since(2, |out| out.i64(append_time)).since(5, |out| out.i64(first));
-    // No errors for single records.
-    out.since(8, |out| out.length(0).optional_text(fault.map(|fault| &*fault.1)))
+    let wrong = fault.map_or(&[][..], |fault| &fault.3);
+    out.since(8, |out| {
+        out.structs(wrong, |out, nth| out.i32(*nth).null_text())
+            .optional_text(fault.map(|fault| &*fault.1))
+    })
 }
 
 /// Returns the append of events that expects nothing.
@@ -216,7 +219,7 @@ impl Session {
             let first = self.write_batch(first, within, verdict).await;
             *verdict = match &first {
                 Ok(_) => Verdict::Admitted,
-                Err(quota @ Fault(Code::NotEnoughReplicas, _, Outcome::Refused)) => {
+                Err(quota @ Fault(Code::NotEnoughReplicas, _, Outcome::Refused, _)) => {
                     Verdict::Refused(quota.clone())
                 }
                 Err(_) => Verdict::Open,
@@ -362,7 +365,7 @@ impl Session {
         let found = writer.find(retry, &submission(None, events.to_vec()).into()).await?;
         let code = if is_sure { Code::OutOfOrderSequenceNumber } else { Code::NotEnoughReplicas };
         let why = "the batch before this one is not written";
-        found.map(Some).map_err(|_| Fault(code, why.to_owned(), Outcome::Refused))
+        found.map(Some).map_err(|_| Fault(code, why.to_owned(), Outcome::Refused, Vec::new()))
     }
 }
 
@@ -382,14 +385,20 @@ struct Attempt<'a> {
 }
 
 /// Returns the fault for a batch whose first records are written.
-fn after_records(Fault(code, why, outcome): Fault, records: u64) -> Fault {
+fn after_records(fault: Fault, records: u64) -> Fault {
     if records == 0 {
-        return Fault(code, why, outcome);
+        return fault;
     }
+    let Fault(code, why, outcome, _) = fault;
     // These codes would say that nothing is written.
     let is_passing = matches!(code, Code::NotEnoughReplicas | Code::NotLeaderOrFollower);
     let code = if is_passing { Code::RequestTimedOut } else { code };
-    Fault(code, format!("the first {records} records are written; then: {why}"), outcome)
+    Fault(
+        code,
+        format!("the first {records} records are written; then: {why}"),
+        outcome,
+        Vec::new(),
+    )
 }
 
 impl From<AppendError> for Fault {
@@ -417,6 +426,6 @@ impl From<AppendError> for Fault {
             AppendError::Forgotten { .. } => Code::UnknownProducerId,
             AppendError::RegionsShort { .. } | AppendError::Unknown { .. } => Code::RequestTimedOut,
         };
-        Self(code, error.to_string(), outcome_of(&error.into()))
+        Self(code, error.to_string(), outcome_of(&error.into()), Vec::new())
     }
 }

@@ -71,7 +71,7 @@ impl Session {
             })
         };
         if is_passing && needs_others() && self.note_cut_off() {
-            *fault = Fault(NOT_HELD, format!("{CUT_OFF}: {}", fault.1), fault.2);
+            *fault = Fault(NOT_HELD, format!("{CUT_OFF}: {}", fault.1), fault.2, Vec::new());
         }
     }
 }

@@ -64,6 +64,13 @@ pub(super) struct Broker {
     port: i32,
 }
 
+impl std::fmt::Display for Broker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
 impl Broker {
     pub(super) fn write<'a>(&self, out: &'a mut Out) -> &'a mut Out {
         out.i32(self.id).text(&self.host).i32(self.port)

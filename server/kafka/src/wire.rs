@@ -44,13 +44,19 @@ pub(super) type Read<T> = Result<T, Broken>;
 /// Entries for partitions, by topic, in the order of a message.
 pub(super) type ByTopic<T> = Vec<(String, Vec<(i32, T)>)>;
 
-/// Error for a client, with words for those versions that have room for them, and its outcome for the metrics.
+/// Error for a client, with words for those versions that have room for them, its outcome for the metrics, and the
+/// places of the records in a batch that have caused it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fault(pub(super) Code, pub(super) String, pub(super) Outcome);
+pub(super) struct Fault(
+    pub(super) Code,
+    pub(super) String,
+    pub(super) Outcome,
+    pub(super) Vec<i32>,
+);
 
 impl Fault {
     pub(super) fn new(code: Code, why: impl ToString) -> Self {
-        Self(code, why.to_string(), of_code(code))
+        Self(code, why.to_string(), of_code(code), Vec::new())
     }
 }
 

@@ -434,7 +434,7 @@ impl Group {
         if !join.is_new && !self.members.contains_key(&join.id) {
             return Err(self.stranger(&join.id, join.member.instance_name()));
         }
-        let has_part = self.succeed(now, &join)?;
+        let has_part = self.succeed(now, &join)? || self.is_repeated(&join);
         let Join { id, since, kind, member, .. } = join;
         let since = since.unwrap_or(self.generation);
         let has_joined = |group: &Self| {
@@ -466,6 +466,14 @@ impl Group {
             instances: told().filter_map(instance).collect(),
             is_assigned: self.is_assigned,
         })
+    }
+
+    /// Returns true if a join changes nothing, so that the member gets the present generation. The leader of a stable
+    /// group joins again to assign anew, for example after a topic has grown.
+    fn is_repeated(&self, Join { id, is_new, since, member, .. }: &Join) -> bool {
+        let assigns_anew = *id == self.leader && self.is_assigned;
+        !(*is_new || since.is_some() || self.is_rebalancing || assigns_anew)
+            && self.members.get(id).is_some_and(|known| known.protocols == member.protocols)
     }
 
     fn check_join(&self, id: &str, kind: &str, member: &Member) -> Result<(), Code> {

@@ -122,6 +122,18 @@ fn a_new_leader_goes_on_without_a_rebalance() {
 }
 
 #[test]
+fn a_repeated_join_starts_a_rebalance_only_from_the_leader_or_with_another_subscription() {
+    let mut table = Table::stable();
+    let again = table.join("b", false, None);
+    assert!(matches!(again, Ok(Answer::Joined { generation: 1, .. })), "{again:?}");
+    assert_eq!(table.beat("a", 1), Ok(Answer::Done));
+    assert_eq!(table.sync("b", 1), Ok(Answer::Assigned("b by a".to_owned())));
+    for request in [join("a", false, None, &["range"]), join("b", false, None, &["x", "range"])] {
+        assert_eq!(Table::stable().ask(request), Ok(Answer::Wait(1)));
+    }
+}
+
+#[test]
 fn a_rebalance_survives_a_new_leader_and_waits_for_every_member() {
     let mut table = Table::stable();
     assert_eq!(table.join("c", true, None), Ok(Answer::Wait(1)));

@@ -57,7 +57,7 @@ pub const KNOWN: &[(&str, &str, Values)] = &[
 
 impl Values {
     /// Returns the values that are allowed in words, unless `value` is one of them.
-    fn missed_by(self, value: &str) -> Option<String> {
+    pub fn missed_by(self, value: &str) -> Option<String> {
         match self {
             _ if value.len() > VALUE_BYTES => Some(format!("at most {VALUE_BYTES} bytes long")),
             Number(least, most) => (!value.parse().is_ok_and(|n: i64| (least..=most).contains(&n)))
