@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::sync::Arc;
 
+use anabranch_core::happened::TIME_KEY;
 use anabranch_core::json::is_unicode;
 use anabranch_core::query::split_tags;
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use super::Entry;
 /// Columns, in the order in which [`Table::write_rows`] writes them.
 const SCHEMA: &str = "message event {
     required int64 line;
-    required int64 time (TIMESTAMP(MILLIS, true));
+    optional int64 time (TIMESTAMP(MILLIS, true));
     required binary region (STRING);
     required binary stream (STRING);
     required binary type (STRING);
@@ -36,6 +37,9 @@ const GROUP_BYTES: usize = if cfg!(test) { 2 * ROW_BYTES } else { 64 * 1024 * 10
 const ROW_BYTES: usize = 1024;
 /// Bytes of memory that a pair of metadata takes besides its texts, about.
 const PAIR_BYTES: usize = 128;
+
+/// End of the year 9999, in milliseconds since 1970. One later time makes DuckDB's queries of the whole column fail.
+const TIME_END_MS: u64 = 253_402_300_800_000;
 
 /// Parquet file that is being written.
 pub(super) struct Table {
@@ -57,7 +61,11 @@ impl Table {
     pub(super) fn add(&mut self, entry: &Entry) -> Result<()> {
         self.lines += 1;
         self.bytes += ROW_BYTES + PAIR_BYTES * entry.metadata.len() + entry.bytes();
-        self.rows.push(Entry { line: self.lines, ..entry.clone() });
+        let mut row = Entry { line: self.lines, ..entry.clone() };
+        if row.unix_ms >= TIME_END_MS {
+            row.metadata.insert(TIME_KEY.to_owned(), row.unix_ms.to_string());
+        }
+        self.rows.push(row);
         if self.bytes >= GROUP_BYTES { self.write_rows() } else { Ok(()) }
     }
 
@@ -69,7 +77,8 @@ impl Table {
     }
 
     fn write_rows(&mut self) -> Result<()> {
-        let numbers: [fn(&Entry) -> u64; 2] = [|row| row.line, |row| row.unix_ms];
+        let numbers: [fn(&Entry) -> Option<u64>; 2] =
+            [|row| Some(row.line), |row| Some(row.unix_ms).filter(|time| *time < TIME_END_MS)];
         let texts: [fn(&Entry) -> Option<Bytes>; 10] = [
             |row| Some(row.region.clone().into()),
             |row| Some(row.stream.clone().into()),
@@ -86,7 +95,10 @@ impl Table {
         self.bytes = 0;
         let mut group = self.file.next_row_group()?;
         for number in numbers {
-            write_column::<Int64Type>(&mut group, rows.iter().map(|row| Some(number(row) as i64)))?;
+            write_column::<Int64Type>(
+                &mut group,
+                rows.iter().map(|row| Some(number(row)? as i64)),
+            )?;
         }
         for text in texts {
             let cells = rows.iter().map(|row| text(row).map(ByteArray::from));
@@ -124,6 +136,17 @@ mod tests {
     fn text_that_is_cut_inside_a_character_does_not_count_as_json() {
         assert!(is_json(br#"["\ud83d\ude00", 1e400]"#));
         assert!(!is_json(br#"["\ud83d"]"#) && !is_json(br#"{"\uDE00":1}"#));
+    }
+
+    #[test]
+    fn a_time_in_nanoseconds_goes_into_the_metadata() {
+        let file = tempfile::tempfile().unwrap();
+        let mut table = Table::new(file.try_clone().unwrap()).unwrap();
+        table.add(&Entry { unix_ms: 1_767_225_600_000_000_000, ..Entry::default() }).unwrap();
+        table.finish().unwrap();
+        let row = SerializedFileReader::new(file).unwrap().into_iter().next().unwrap().unwrap();
+        assert!(row.get_timestamp_millis(1).is_err());
+        assert_eq!(row.get_string(7).unwrap(), r#"{"$time":"1767225600000000000"}"#);
     }
 
     #[test]
