@@ -17,7 +17,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
-use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, ServerName};
 
 use crate::tls::{TlsError, TlsIdentity, certificate_error, read, region_server_name};
@@ -90,16 +90,25 @@ impl DevCa {
 
     fn load(kind: &Kind, cert_pem: &str, key_pem: &str) -> Result<Self, TlsError> {
         let key = KeyPair::from_pem(key_pem)?;
-        let cert = CertificateDer::from_pem_slice(cert_pem.as_bytes()).map_err(|e| {
-            let what = "CA certificate".to_owned();
-            let expected = "certificate";
-            TlsError::Pem { what, expected, problem: e.to_string() }
-        })?;
-        let anchor = webpki::anchor_from_trusted_cert(&cert)
-            .map_err(|e| certificate_error("CA certificate", e))?;
-        if !anchor.subject_public_key_info.ends_with(key.public_key_raw()) {
-            return Err(certificate_error("CA certificate", "belongs to another key"));
+        let not_pem = |problem: pem::Error| TlsError::Pem {
+            what: "CA certificate".to_owned(),
+            expected: "certificate",
+            problem: problem.to_string(),
+        };
+        // While the CA is replaced, the file has two.
+        let certs = CertificateDer::pem_slice_iter(cert_pem.as_bytes());
+        let certs: Vec<_> = certs.collect::<Result<_, _>>().map_err(not_pem)?;
+        if certs.is_empty() {
+            return Err(not_pem(pem::Error::NoItemsFound));
         }
+        let anchors = certs.iter().map(webpki::anchor_from_trusted_cert);
+        let anchors: Vec<_> = anchors
+            .collect::<Result<_, _>>()
+            .map_err(|e| certificate_error("CA certificate", e))?;
+        let anchor = anchors
+            .iter()
+            .find(|anchor| anchor.subject_public_key_info.ends_with(key.public_key_raw()))
+            .ok_or_else(|| certificate_error("CA certificate", "belongs to another key"))?;
         // Two kinds share the names of their files. A certificate must name its issuer exactly.
         let is_named = |kind: &&Kind| anchor.subject.ends_with(kind.name.as_bytes());
         let kind = [&OF_NODES, &OF_INSTALLATION].into_iter().find(is_named).unwrap_or(kind);
@@ -130,6 +139,18 @@ impl DevCa {
     /// The same.
     pub fn of_installation(folder: &Path, validity: Range<Duration>) -> Result<Self, TlsError> {
         Ok(Self { validity: Some(validity), ..Self::in_folder(&OF_INSTALLATION, folder)? })
+    }
+
+    /// Makes a new authority for the installation in `folder`. Its certificate comes before the earlier ones, which stay.
+    ///
+    /// # Errors
+    /// [`TlsError`], which names the file.
+    pub fn replace_in(folder: &Path) -> Result<(), TlsError> {
+        let cert = folder.join(OF_INSTALLATION.cert_file);
+        let new = Self::of(&OF_INSTALLATION, new_key()?)?;
+        // In this order, the key always belongs to one of the certificates.
+        write(&cert, &(new.cert_pem + &read(&cert)?), PUBLIC)?;
+        write(&folder.join(OF_INSTALLATION.key_file), &new.key_pem, SECRET)
     }
 
     fn in_folder(kind: &Kind, folder: &Path) -> Result<Self, TlsError> {

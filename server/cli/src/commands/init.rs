@@ -29,13 +29,16 @@ pub struct Args {
     /// Write Helm values and secrets for this namespace, instead of systemd units
     #[arg(long, value_name = "NAMESPACE")]
     kubernetes: Option<String>,
+    /// Create a new CA, and let the nodes trust it beside the old one; the first step of replacing the CA
+    #[arg(long)]
+    new_ca: bool,
 }
 
 /// Texts by the names of their files.
 type Files = BTreeMap<&'static str, String>;
 
 /// Writes nothing unless the plan gives every node a valid configuration.
-pub fn run(Args { plan, out, kubernetes }: Args) -> Result<Exit> {
+pub fn run(Args { plan, out, kubernetes, new_ca }: Args) -> Result<Exit> {
     let text = crate::input::read(&plan).map_err(|error| WrongUsage(format!("{error:#}")))?;
     let regions = plan::parse(&text).and_then(|mut regions| {
         match &kubernetes {
@@ -46,6 +49,10 @@ pub fn run(Args { plan, out, kubernetes }: Args) -> Result<Exit> {
     });
     let regions = regions.map_err(|error| WrongUsage(format!("{}: {error:#}", plan.display())))?;
     let secrets = Secrets::provide(&out.join("keys"), &regions)?;
+    // Certificates are renewed first, because no node trusts the new CA yet.
+    if new_ca {
+        secrets.add_ca()?;
+    }
     let first = match &kubernetes {
         Some(namespace) => helm::write(&out, &regions, &secrets, namespace)?,
         None => systemd::write(&out, &regions, &secrets)?,

@@ -47,6 +47,16 @@ impl Secrets {
         Ok(secrets)
     }
 
+    /// Makes a CA that issues all later certificates. Those of the old one stay valid.
+    pub fn add_ca(&self) -> Result<()> {
+        let [ca, key] = ["ca.pem", "ca-key.pem"].map(|file| self.0.join(file));
+        let ca = ca.display();
+        ensure!(key.exists(), "this site uses your own CA; add the new CA's certificate to {ca}");
+        DevCa::replace_in(&self.0)?;
+        println!("{ca} has a new CA; docs/deploy/production.md#replace-the-ca has the next steps");
+        Ok(())
+    }
+
     /// Returns the files that the nodes of a region need.
     pub fn files(&self, region: &Region) -> Result<Files> {
         let mut files = Files::from([("ca.crt", read(&self.0.join("ca.pem"))?)]);
