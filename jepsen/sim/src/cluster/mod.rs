@@ -32,7 +32,7 @@ pub use sites::{SimSites, tls};
 
 use crate::journal::Journal;
 use crate::world::{Conditions, DiskPace, Gate, SimBackups, SimStorage, Weather, clock, seeds};
-use restore::{MASTER_KEY, SAVED_KEYS};
+use restore::{SAVED_KEYS, master_keys};
 use seat::SeatParts;
 
 /// Port where every node serves its clients.
@@ -92,7 +92,7 @@ impl Cluster {
                 let storage = storage(seed, at, shape.sync, Arc::clone(&archive), backups.clone());
                 let weather = weather.clone();
                 let journal = journal.clone();
-                let Shape { encrypts, is_cramped, .. } = shape;
+                let Shape { encrypts, forgets, is_cramped, .. } = shape;
                 Arc::new(Seat::new(SeatParts {
                     at,
                     ip,
@@ -101,6 +101,7 @@ impl Cluster {
                     weather,
                     journal,
                     encrypts,
+                    forgets,
                     is_cramped,
                     purges: shape.purges_in(region),
                     sightings: shape.has_residency.then(|| Arc::clone(&sightings)),
@@ -131,7 +132,7 @@ impl Cluster {
         for seat in self.seats.iter().flatten() {
             let config = self.config(seat.at).validate();
             let config = config.with_context(|| format!("configure {}", seat.at))?;
-            let config = config.with_master_key(self.shape.forgets.then(|| MASTER_KEY.into()));
+            let config = config.with_master_key(self.shape.forgets.then(|| master_keys(1)));
             seat.configure(config.remembering(self.shape.remembered));
             seat.sites.get_or_init(|| self.sites(&BTreeSet::new()));
         }

@@ -3,15 +3,19 @@
 use std::path::Path;
 
 use anabranch_server::config::ValidConfig;
-use anabranch_server::keys::{FILE, Keys, SavedObject};
+use anabranch_server::keys::{FILE, Keys, Master, SavedObject};
 use anabranch_server::node::{Environment, Restore, Scope};
 
 /// Address of the backups.
 pub const BACKUPS: &str = "/backups";
 /// Address of the keys of subjects.
 pub(super) const SAVED_KEYS: &str = "/keys";
-/// Master key, in the runs that have one.
-pub(super) const MASTER_KEY: [u8; 32] = [7; 32];
+
+/// Returns the master keys of a node's life. Each life rotates to the other one.
+pub(super) fn master_keys(life: u32) -> Master {
+    let [first, second] = if life % 2 == 1 { [7, 8] } else { [8, 7] };
+    Master::from([first; 32]).or([second; 32].into())
+}
 
 /// Fills an empty disk. Returns false if the region has no backup yet.
 pub(super) async fn restore(
@@ -38,7 +42,7 @@ pub(super) async fn restore(
         SavedObject { place: storage.backups(SAVED_KEYS)?.child(&region), name: FILE.into() };
     if saved.place.version(FILE).await?.is_some() {
         let disk = storage.disk(Path::new(""));
-        Keys::restore(&saved.read().await?, (&*disk, Path::new(FILE)), MASTER_KEY.into(), seeds)?;
+        Keys::restore(&saved.read().await?, (&*disk, Path::new(FILE)), master_keys(1), seeds)?;
     }
     Ok(true)
 }

@@ -58,6 +58,7 @@ pub struct Seat {
     weather: Weather,
     journal: Journal,
     encrypts: bool,
+    forgets: bool,
     is_cramped: bool,
     purges: bool,
     sightings: Option<Arc<Mutex<Sightings>>>,
@@ -100,6 +101,8 @@ pub struct SeatParts {
     pub journal: Journal,
     /// True if the node encrypts its disk.
     pub encrypts: bool,
+    /// True if the node has a master key.
+    pub forgets: bool,
     /// True if the node has tiny segments and caches.
     pub is_cramped: bool,
     /// True if the node, which must be cramped, purges its log within seconds.
@@ -119,6 +122,7 @@ impl Seat {
             weather,
             journal,
             encrypts,
+            forgets,
             is_cramped,
             purges,
             sightings,
@@ -143,6 +147,7 @@ impl Seat {
             weather,
             journal,
             encrypts,
+            forgets,
             is_cramped,
             purges,
             sightings,
@@ -290,6 +295,9 @@ impl Seat {
         if self.is_cramped {
             let purpose = format!("sizes of {}, life {}", self.at, sitting.lives);
             config = config.with_log(cramped::draw(seeds::rng(self.seed, &purpose), self.purges));
+        }
+        if self.forgets {
+            config = config.with_master_key(Some(super::restore::master_keys(sitting.lives)));
         }
         let lives = (1..=sitting.lives).rev().filter(|_| self.encrypts);
         let keys = lives.map(|life| <[u8; 32]>::from(blake3::hash(&life.to_le_bytes())).into());

@@ -38,8 +38,7 @@ impl Trial {
         config.node = NEW_ID;
         config.bootstrap.clear();
         let seat = self.cluster.seat(at);
-        let master_key = self.cluster.shape().forgets.then(|| [7; 32].into());
-        seat.configure(config.validate().unwrap().with_master_key(master_key));
+        seat.configure(config.validate().unwrap());
         let (config, life) = seat.begin().unwrap();
         let environment = seat.environment(life);
         seat.storage.lose();

@@ -19,6 +19,7 @@ use anabranch_log::disk::{Disk, DiskFile, OpenMode};
 use super::KeyError;
 use super::master::{Master, Purpose};
 use super::record::{Decoded, Record, WRAPPED_BYTES};
+use super::rewrap;
 use super::table::Table;
 
 const VERSION: u8 = 1;
@@ -39,12 +40,21 @@ impl KeyFile {
         master: &Master,
     ) -> Result<(Self, Table), KeyError> {
         let file = disk.open(path, OpenMode::ReadWrite)?;
+        rewrap::finish(disk, path, &*file)?;
         let mut bytes = content(&*file)?;
         // A file without records is not bound to a master key yet.
         if bytes.len() as u64 <= HEADER_BYTES {
             bytes = encode(std::iter::empty(), master);
         }
-        let (table, end) = parse(&bytes, master, |_| true)?;
+        let (mut table, mut end) = parse(&bytes, master, |_| true)?;
+        if !is_wrapped_by(&bytes, master) {
+            bytes = encode(table.records(), master);
+            let live = table.live();
+            (table, end) = parse(&bytes, master, |_| true)?;
+            assert_eq!(table.live(), live, "a new master key wraps every key");
+            rewrap::replace(disk, path, &*file, &bytes)?;
+            tracing::info!(?path, "the new master key is in use");
+        }
         // After a failed sync, the system may show keys or zeroes that it will never write by itself.
         file.write_all_at(0, &[&bytes[..end as usize]])?;
         let mut file = Self { file, end, failure: None };
@@ -122,6 +132,21 @@ pub(super) fn has_records(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     }
 }
 
+/// Returns true if the header of a file names this very key, and not one of its others.
+fn is_wrapped_by(bytes: &[u8], master: &Master) -> bool {
+    bytes.get(1..MARK_AT as usize) == Some(&master.derive::<16>(Purpose::Recognise, &[]))
+}
+
+/// Refuses a master key that would not open a file. Reads only the header.
+pub(super) fn check_master(disk: &dyn Disk, path: &Path, master: &Master) -> Result<(), KeyError> {
+    if !has_records(disk, path)? {
+        return Ok(());
+    }
+    let mut header = [0; HEADER_BYTES as usize];
+    disk.open(path, OpenMode::Read)?.read_exact_at(0, &mut header)?;
+    master.all().any(|key| is_wrapped_by(&header, key)).then_some(()).ok_or(KeyError::WrongMaster)
+}
+
 /// Returns the content of a file with these records.
 pub(super) fn encode(records: impl Iterator<Item = Record>, master: &Master) -> Vec<u8> {
     let known_by: [u8; 16] = master.derive(Purpose::Recognise, &[]);
@@ -157,9 +182,8 @@ pub(super) fn parse(
     if reader.byte("version")? != VERSION {
         return Err(KeyError::Damaged { at: 0 });
     }
-    if reader.array::<16>("header")? != master.derive::<16>(Purpose::Recognise, &[]) {
-        return Err(KeyError::WrongMaster);
-    }
+    reader.array::<16>("header")?;
+    let master = master.all().find(|key| is_wrapped_by(bytes, key)).ok_or(KeyError::WrongMaster)?;
     let mark = u64::from_le_bytes(reader.array("mark")?);
     let mut found = Vec::new();
     let mut at = HEADER_BYTES;

@@ -17,13 +17,16 @@ const READ_WITHIN: Duration = Duration::from_secs(30);
 const TEXT_BYTES: u64 = 65 * 100;
 const FORM: &str = "it must be 64 hexadecimal digits";
 
-/// A master key.
+/// A master key. During a rotation, it comes with other keys that unwrap too.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Master([u8; 32]);
+pub struct Master {
+    key: [u8; 32],
+    others: Vec<Self>,
+}
 
 impl From<[u8; 32]> for Master {
-    fn from(bytes: [u8; 32]) -> Self {
-        Self(bytes)
+    fn from(key: [u8; 32]) -> Self {
+        Self { key, others: Vec::new() }
     }
 }
 
@@ -45,10 +48,21 @@ pub(super) enum Purpose {
 }
 
 impl Master {
+    /// Adds a key that only unwraps.
+    pub fn or(mut self, other: Self) -> Self {
+        self.others.push(other);
+        self
+    }
+
+    /// Yields the keys that unwrap, this one first.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.others)
+    }
+
     /// Returns bytes that only a holder of the master key can compute.
     pub(super) fn derive<const N: usize>(&self, purpose: Purpose, from: &[u8]) -> [u8; N] {
         let mut bytes = [0; N];
-        blake3::Hasher::new_keyed(&self.0)
+        blake3::Hasher::new_keyed(&self.key)
             .update(&[purpose as u8])
             .update(from)
             .finalize_xof()
@@ -69,14 +83,13 @@ pub enum MasterSource {
 }
 
 impl MasterSource {
-    /// Returns the master key.
+    /// Returns the first key, with the others.
     ///
     /// # Errors
     /// [`KeyError::Source`].
     pub async fn read(&self) -> Result<Master, KeyError> {
         let all = self.read_all().await.map_err(KeyError::Source)?;
-        let [master] = all.try_into().map_err(|_| KeyError::Source(io::Error::other(FORM)))?;
-        Ok(master)
+        all.into_iter().reduce(Master::or).ok_or_else(|| KeyError::Source(io::Error::other(FORM)))
     }
 
     /// Returns at least one key.
@@ -114,7 +127,7 @@ async fn parse(from: impl AsyncRead + Unpin) -> io::Result<Vec<Master>> {
     let mut bytes = Vec::new();
     from.take(TEXT_BYTES).read_to_end(&mut bytes).await?;
     let text = crate::text::decode(&bytes)?;
-    let key = |word| Some(Master(from_hex(word)?[..].try_into().ok()?));
+    let key = |word| Some(Master::from(<[u8; 32]>::try_from(&from_hex(word)?[..]).ok()?));
     let keys: Option<Vec<_>> = text.split_whitespace().map(key).collect();
     keys.filter(|keys| !keys.is_empty()).ok_or_else(|| io::Error::other(FORM))
 }

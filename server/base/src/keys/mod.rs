@@ -14,6 +14,7 @@ mod lacking;
 mod master;
 mod payload;
 mod record;
+mod rewrap;
 mod saved;
 mod table;
 #[cfg(test)]
@@ -118,7 +119,8 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Opens a file of keys at the root of `disk`, or creates it.
+    /// Opens a file of keys at the root of `disk`, or creates it. If one of the master's other keys wraps the file, wraps it
+    /// again.
     ///
     /// # Errors
     /// [`KeyError::WrongMaster`] and [`KeyError::Damaged`] leave the file as it is.
@@ -149,15 +151,21 @@ impl Keys {
         seeds: Arc<dyn Seeds>,
     ) -> Result<Option<Arc<Self>>, KeyError> {
         let path = Path::new(FILE);
-        let Some(source) = source else {
-            return if file::has_records(&*disk, path)? {
-                Err(KeyError::NoMaster)
-            } else {
-                Ok(None)
-            };
-        };
+        let Some(source) = source else { return Self::check_master(&*disk, None).map(|()| None) };
         let master = source.read().await?;
         blocking(move || Ok(Some(Arc::new(Self::open(&*disk, path, master, seeds)?)))).await
+    }
+
+    /// Checks that a node would start with this master key, or without one. The node may be running.
+    ///
+    /// # Errors
+    /// [`KeyError::WrongMaster`], [`KeyError::NoMaster`], [`KeyError::Disk`].
+    pub fn check_master(disk: &dyn Disk, master: Option<&Master>) -> Result<(), KeyError> {
+        match master {
+            Some(master) => file::check_master(disk, Path::new(FILE), master),
+            None if file::has_records(disk, Path::new(FILE))? => Err(KeyError::NoMaster),
+            None => Ok(()),
+        }
     }
 
     /// Adds the keys and graves of the file `from` to the file `to`. A node may be using `from`, but not `to`.

@@ -127,8 +127,14 @@ impl Record {
         })
     }
 
-    /// Reads the records that another node has sent.
+    /// Reads the records that another node has sent. It has wrapped all of them with one of the master keys.
     pub(super) fn decode_all(bytes: &[u8], master: &Master) -> Result<Vec<Self>, KeyError> {
+        let mut tries = master.all().map(|master| Self::decode_all_with(bytes, master));
+        let fitting = tries.find(|tried| !matches!(tried, Err(KeyError::WrongMaster)));
+        fitting.unwrap_or(Err(KeyError::WrongMaster))
+    }
+
+    fn decode_all_with(bytes: &[u8], master: &Master) -> Result<Vec<Self>, KeyError> {
         let mut reader = SliceReader::new(bytes);
         let mut records = Vec::new();
         while !reader.rest().is_empty() {

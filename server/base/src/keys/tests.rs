@@ -195,6 +195,52 @@ fn a_flipped_bit_or_a_wrong_master_key_is_refused_and_changes_nothing() {
 }
 
 #[test]
+fn a_rotation_that_fails_at_any_sync_loses_no_key_and_leaves_no_old_one() {
+    let open_with = |disk: &MemoryDisk, master: Master| {
+        Keys::open(disk, path(), master, Arc::new(Counting::default())).map(Arc::new)
+    };
+    let both = || Master::from([8; 32]).or(MASTER.into());
+    let mut failed = 0;
+    for (seed, sync) in (0..20).flat_map(|seed| (1..=8).map(move |sync| (seed, sync))) {
+        let disk = MemoryDisk::new(seed);
+        let old = open(&disk, MASTER).unwrap();
+        let [kept, gone, later] = ["ada", "bob", "eve"].map(|it| append(&old, it, "s-1").unwrap());
+        forget(&old, "bob").unwrap();
+        let wrapped_by_old = old.wrapped(&names_in(&kept), 0);
+
+        disk.fail_sync(sync);
+        failed += usize::from(open_with(&disk, both()).is_err());
+        if seed % 2 == 0 {
+            disk.crash()
+        } else {
+            disk.kill()
+        }
+        // A failure that is still due comes now.
+        while open_with(&disk, both()).and_then(|keys| forget(&keys, "eve")).is_err() {
+            disk.crash();
+        }
+        disk.crash();
+
+        assert!(matches!(open(&disk, MASTER), Err(KeyError::WrongMaster)));
+        let new = loop {
+            match open(&disk, [8; 32]) {
+                Err(KeyError::SyncFailed(_) | KeyError::Disk(_)) => disk.crash(),
+                opened => break opened.unwrap(),
+            }
+        };
+        let found = [&kept, &gone, &later].map(|bundle| read(&new, bundle));
+        assert_eq!(found, [READABLE, Some(Plain::Forgotten), Some(Plain::Forgotten)]);
+        assert!(!holds(&disk, &wrapped_by_old), "seed {seed}, sync {sync}");
+        assert_eq!(disk.list(Path::new("")).unwrap(), [FILE]);
+
+        let other = open_with(&MemoryDisk::new(0), both()).unwrap();
+        other.take(&wrapped_by_old).unwrap();
+        assert_eq!(read(&other, &kept), READABLE, "a node that has not rotated is understood");
+    }
+    assert!(failed >= 60, "only {failed} rotations were interrupted");
+}
+
+#[test]
 fn a_grave_destroys_the_key_in_a_copy_and_an_old_copy_brings_nothing_back() {
     let [disk, saved] = [0, 1].map(MemoryDisk::new);
     let copy = |from: &MemoryDisk, to: &MemoryDisk| {

@@ -36,6 +36,8 @@ pub(super) struct Inlet {
     pub(super) began_as_guest: AtomicBool,
     /// Resident payloads that imports wait for.
     pub(super) waits: Waits,
+    /// Origins whose keys came under another master key, each with that reason.
+    keyless: Mutex<BTreeMap<Origin, String>>,
     /// Changes when bundles were taken from the importer, and when the importer itself changes.
     taken: watch::Sender<u64>,
     /// Changes with every digest heard. Appends that wait for other regions' receipts then look again.
@@ -115,6 +117,7 @@ impl Inlet {
             lacks_key: Notify::new(),
             began_as_guest: AtomicBool::default(),
             waits: Waits::default(),
+            keyless: Mutex::default(),
             taken: watch::Sender::new(0),
             heard: watch::Sender::new(0),
             about_us: Mutex::default(),
@@ -361,7 +364,11 @@ impl Inlet {
     }
 
     pub(super) fn held(&self) -> Vec<(Origin, String)> {
-        self.holds().into_iter().map(|(origin, held)| (origin, told(&held))).collect()
+        let leads = self.importer.lock().is_some();
+        let keyless = self.keyless.lock().clone().into_iter().filter(|_| leads);
+        keyless
+            .chain(self.holds().into_iter().map(|(origin, held)| (origin, told(&held))))
+            .collect()
     }
 
     /// Returns what is wrong with this region itself, if this node leads and knows it.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anabranch_base::env::Clock;
+use anabranch_base::keys::KeyError;
 use anabranch_core::atlas::members::Status;
 use anabranch_core::import::{Held, Importer, Offered};
 use anabranch_core::region::Region;
@@ -220,7 +221,14 @@ impl Sink for InletSink {
                 let reason = format!(
                     "their keys are not here: {error} (docs/manage-data/crypto-shredding.md)"
                 );
-                return Err(OfferError::Held { origin: bundles[0].origin().clone(), reason });
+                let origin = bundles[0].origin().clone();
+                if matches!(error, keys::FetchError::Keys(KeyError::WrongMaster)) {
+                    self.inlet.keyless.lock().insert(origin.clone(), reason.clone());
+                }
+                return Err(OfferError::Held { origin, reason });
+            }
+            if let Some(first) = bundles.first() {
+                self.inlet.keyless.lock().remove(first.origin());
             }
             self.confirm(&via, &bundles).await?;
             let mut supply =
