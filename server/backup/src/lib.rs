@@ -35,7 +35,7 @@ pub use copy::{Copied, Source, check_continues, copy};
 pub use error::Error;
 pub use generation::{Generation, Whole};
 pub use manifest::{Anchor, Manifest, Owner};
-pub use objects::Version;
+pub use objects::{Version, Write};
 pub use place::{Place, is_inside};
 pub use snapshot::Offered;
 pub use writer::Writer;

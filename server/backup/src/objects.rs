@@ -13,17 +13,37 @@ use crate::{Error, Place};
 /// Slowest upload that is waited for. The client does not show the progress of one.
 const UPLOAD_BYTES_A_SECOND: u64 = 64 * 1024;
 
+const PROBE: Bytes = Bytes::from_static(b"written by anabranch serve --check\n");
+
 /// Identity of a file's content. It changes when the file is replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version(UpdateVersion);
 
+/// Kind of write that a store must accept.
+#[derive(Debug, Clone, Copy)]
+pub enum Write {
+    /// One that may replace a file.
+    Plain,
+    /// One that fails if the file exists. A folder needs hard links for that.
+    IfAbsent,
+}
+
 impl Place {
-    /// Checks that the store answers, has the bucket, and accepts the credentials. Writes nothing.
+    /// Writes a file into a region's part of the store, reads it, and removes it.
     ///
     /// # Errors
     /// [`Error::Store`], [`Error::Denied`] or [`Error::Silent`], as for all calls.
-    pub async fn probe(&self) -> Result<(), Error> {
-        Self::open_briefly(&self.address)?.child("probe").folders().await.map(drop)
+    pub async fn probe(address: &str, region: &str, file: &str, write: Write) -> Result<(), Error> {
+        let root = Self::open_briefly(address)?;
+        // A new folder would stay, and belong to the user who checks.
+        let is_new = root.folder.as_ref().is_some_and(|folder| !folder.join(region).exists());
+        let place = if is_new { root } else { root.child(region) };
+        match write {
+            Write::Plain => place.put(file, PROBE).await?,
+            Write::IfAbsent => place.put_if_absent(file, PROBE).await?,
+        }
+        let read = place.get(file, PROBE.len() as u64).await;
+        place.remove(file).await.and(read.map(drop))
     }
 
     /// Reads a file.

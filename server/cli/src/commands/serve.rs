@@ -66,8 +66,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let config = config.with_memory_granted(memory_granted());
     if args.check {
         check::files(&effective, &config).await?;
-        check::owner(&effective, &config).context(START)?;
-        let mut warnings = Vec::new();
+        let mut warnings = check::data(&effective, &config).await.context(START)?;
         if is_open {
             warnings.push(OPEN.to_owned());
         } else if looks_inherited(&config, &RealStorage) {

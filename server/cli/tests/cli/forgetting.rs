@@ -226,6 +226,66 @@ fn keys_outlive_their_leader_and_reach_the_node_that_replaces_it() {
 }
 
 #[test]
+fn the_master_key_is_rotated_one_node_at_a_time_and_the_old_one_opens_nothing() {
+    let (dir, mut regions) = two_regions();
+    let file = |node: &Region| Path::new(&node.config()).with_extension("key");
+    let set = |node: &Region, digits: &str| {
+        let lines = digits.chars().map(|digit| format!("{}\n", digit.to_string().repeat(64)));
+        std::fs::write(file(node), lines.collect::<String>()).unwrap();
+    };
+    for node in &mut regions {
+        set(node, "1");
+        node.stop();
+        node.configure(&format!("master-key-file = {:?}", file(node)));
+        node.start();
+    }
+    change(&regions[0], "first", "Lovelace");
+    let old = newest_key(&regions[0]);
+    let save = format!("keys save {}", dir.path().join("saved").display());
+    at(&regions[0], &save);
+    set(&regions[0], "2");
+    refused(&regions[0], "serve --check", "the master key is not the one");
+
+    // The first step is skipped. The other region says why it waits.
+    set(&regions[0], "21");
+    regions[0].stop();
+    regions[0].start();
+    change(&regions[0], "early", "Babbage");
+    eventually("the status names the cause", || {
+        let status = try_at(&regions[1], "status").unwrap_or_else(|error| error);
+        status.contains("the master key is not the one")
+    });
+    set(&regions[1], "12");
+    regions[1].stop();
+    regions[1].start();
+    shows(&regions[1], "read --stream file-1", "Babbage");
+
+    for keys in ["12", "21", "2"] {
+        for nth in 0..2 {
+            set(&regions[nth], keys);
+            at(&regions[nth], "serve --check");
+            regions[nth].stop();
+            regions[nth].start();
+            for (from, to) in [(0, 1), (1, 0)] {
+                let subject = format!("p{keys}-{nth}-{from}");
+                change(&regions[from], &subject, &format!("By{subject}"));
+                shows(&regions[to], "read --stream file-1", &format!("By{subject}"));
+            }
+        }
+        at(&regions[0], &save);
+    }
+    assert!(
+        !holds(&regions[0].data().join("keys"), &old) && !holds(&dir.path().join("saved"), &old)
+    );
+    shows(&regions[1], "read --stream file-1", "Lovelace");
+    at(&regions[1], "forget first");
+    assert!(!at(&regions[0], "read --stream file-1").contains("Lovelace"));
+    regions[0].stop();
+    set(&regions[0], "1");
+    refused(&regions[0], "serve", "the master key is not the one");
+}
+
+#[test]
 fn saved_keys_are_restored_except_forgotten_ones_and_only_with_their_master_key() {
     let (dir, mut eu) = one_region();
     let set_master =

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anabranch_gossip::DevCa;
 use anabranch_gossip::dev_ca::names_host;
+use anabranch_gossip::{DevCa, TlsIdentity};
 use anabranch_server::config::Config;
 use anabranch_server::env::{Clock, SystemClock};
 use tempfile::tempdir;
@@ -105,6 +105,41 @@ fn a_certificate_near_its_end_is_renewed_or_named() {
 }
 
 #[test]
+fn nodes_before_and_after_each_step_of_a_new_ca_trust_each_other() {
+    let dir = tempdir().unwrap();
+    let dir = dir.path();
+    let site = dir.join("site");
+    let installed = || ["ca.crt", "tls.crt", "tls.key"].map(|file| site.join("us-1").join(file));
+    let installed = || installed().map(|file| fs::read_to_string(file).unwrap());
+    let trusts = |[ca, ..]: &[String; 3], [_, cert, key]: &[String; 3]| {
+        TlsIdentity::from_pem(ca, cert, key).and_then(|it| it.check(Duration::ZERO)).is_ok()
+    };
+    init(dir, "", 0);
+    let mut steps = vec![installed()];
+    ends(dir, "init plan.toml --new-ca", 0);
+    steps.push(installed());
+
+    let ca = site.join("keys/ca.pem");
+    let new = steps[1][0].strip_suffix(&steps[0][0]).unwrap().to_owned();
+    // The order of the two does not matter.
+    fs::write(&ca, format!("{}{new}", steps[0][0])).unwrap();
+    fs::remove_file(site.join("keys/eu/tls.crt")).unwrap();
+    fs::remove_file(site.join("keys/us/tls.crt")).unwrap();
+    init(dir, "", 0);
+    steps.push(installed());
+    fs::write(&ca, new).unwrap();
+    init(dir, "", 0);
+    steps.push(installed());
+    for pair in steps.windows(2) {
+        assert!(trusts(&pair[0], &pair[1]) && trusts(&pair[1], &pair[0]));
+    }
+    assert!(!trusts(&steps[3], &steps[0]));
+
+    fs::remove_file(site.join("keys/ca-key.pem")).unwrap();
+    assert!(ends(dir, "init plan.toml --new-ca", 1).contains("your own CA"));
+}
+
+#[test]
 fn a_wrong_plan_is_refused_with_its_cause_and_leaves_no_files() {
     let dir = tempdir().unwrap();
     for (more, cause) in [
@@ -143,7 +178,10 @@ fn check_names_what_will_hurt_later() {
     let check = "serve --check --config site/eu-1/node.toml --data-dir data";
     let before = ends(dir, check, 0);
 
+    // The check has left nothing, and tries the region's own folder once there is one.
     stores.iter().try_for_each(fs::remove_dir).unwrap();
+    fs::create_dir(&stores[0]).unwrap();
+    fs::write(stores[0].join("eu"), "").unwrap();
     let [file, key] = ["node.toml", "disk.key"].map(|file| dir.join("site/eu-1").join(file));
     let moved = fs::read_to_string(&file).unwrap().replace("eu.example", "moved.example");
     fs::write(file, moved.replace("\"sh\"", "\"no-vault\"")).unwrap();

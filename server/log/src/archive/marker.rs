@@ -14,6 +14,11 @@ use crate::disk::{Disk, OpenMode};
 /// Empty file in the log's folder. It exists once the marker was written.
 const WRITTEN: &str = "archive-marked";
 
+/// Returns true if the log in this folder has used an archive.
+pub fn was_used(disk: &dyn Disk, log: &Path) -> bool {
+    disk.open(&log.join(WRITTEN), OpenMode::Read).is_ok()
+}
+
 /// Writer of one log's marker.
 pub(crate) struct Marker {
     disk: Arc<dyn Disk>,
@@ -23,7 +28,7 @@ pub(crate) struct Marker {
 
 impl Marker {
     pub fn new(disk: Arc<dyn Disk>, log: &Path) -> Self {
-        let is_written = disk.open(&log.join(WRITTEN), OpenMode::Read).is_ok().into();
+        let is_written = was_used(&*disk, log).into();
         Self { disk, log: log.to_owned(), is_written }
     }
 

@@ -17,6 +17,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use marker::was_used;
 pub use memory::MemoryArchive;
 
 /// An object store. Each call waits for its answer, for a limited time. A write is whole and durable, or absent.

@@ -5,14 +5,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use anabranch_backup::Place;
+use anabranch_backup::{Place, Write};
 use anabranch_gossip::TlsIdentity;
 use anabranch_gossip::dev_ca::names_host;
+use anabranch_log::archive::was_used;
 use anabranch_server::config::{Config, ConfigError, ValidConfig};
-use anabranch_server::env::{RealStorage, Storage, raise_open_files};
+use anabranch_server::env::{OsSeeds, RealStorage, Seeds, Storage, raise_open_files};
 use anabranch_server::identity::{DataFolder, FolderError};
-use anabranch_server::keys::MasterSource;
+use anabranch_server::keys::{KeyError, Keys, MasterSource};
 use anabranch_server::node::Certificates;
+use anyhow::Context;
 use futures_util::future::join_all;
 
 use crate::commands::certs::host;
@@ -37,32 +39,52 @@ pub async fn files(config: &Config, valid: &ValidConfig) -> Result<(), ConfigErr
             allowed: format!("{:#}", anyhow::Error::from(error)),
         })?;
     }
-    for (key, file, most) in [
-        ("master-key-file", &config.master_key_file, 1),
-        ("disk-key-file", &config.disk_key_file, usize::MAX),
-    ] {
+    for (key, file) in
+        [("master-key-file", &config.master_key_file), ("disk-key-file", &config.disk_key_file)]
+    {
         let Some(file) = file else { continue };
-        let allowed = match MasterSource::File(file.clone()).read_all().await {
-            Ok(keys) if keys.len() <= most => continue,
-            Ok(_) => "must hold only one key".to_owned(),
-            Err(error) => format!("cannot be read: {error}"),
-        };
-        return Err(ConfigError::Invalid {
-            key: key.to_owned(),
-            value: file.display().to_string(),
-            allowed,
-        });
+        MasterSource::File(file.clone()).read_all().await.map_err(|error| {
+            ConfigError::Invalid {
+                key: key.to_owned(),
+                value: file.display().to_string(),
+                allowed: format!("cannot be read: {error}"),
+            }
+        })?;
     }
     Ok(())
 }
 
-/// Refuses the data folder of another node. One that cannot be read gets a warning from [`surroundings`].
-pub fn owner(config: &Config, valid: &ValidConfig) -> Result<(), FolderError> {
+/// Refuses a data folder with which the node would not start: that of another node, or of another master key. Returns
+/// warnings about what could not be compared.
+pub async fn data(config: &Config, valid: &ValidConfig) -> anyhow::Result<Vec<String>> {
     let folder = &config.data_dir;
-    match DataFolder::check(folder, &*RealStorage.disk(folder), &valid.owner()) {
-        Err(FolderError::Io { .. }) => Ok(()),
-        checked => checked,
+    let disk = RealStorage.disk(folder);
+    let mut warnings = Vec::new();
+    let unread = |error: anyhow::Error| {
+        format!("data-dir = {}: is not compared with this file: {error:#}", folder.display())
+    };
+    match DataFolder::check(folder, &*disk, &valid.owner()) {
+        Err(error @ FolderError::Io { .. }) => return Ok(vec![unread(error.into())]),
+        checked => checked?,
     }
+    if config.master_key_command.is_empty() {
+        let master = match &config.master_key_file {
+            Some(file) => Some(MasterSource::File(file.clone()).read().await?),
+            None => None,
+        };
+        match Keys::check_master(&*disk, master.as_ref()) {
+            Err(error @ KeyError::Disk(_)) => warnings.push(unread(error.into())),
+            checked => checked.context("see docs/manage-data/crypto-shredding.md")?,
+        }
+    }
+    let has_archived = |shard| was_used(&*disk, Path::new(&format!("shard-{shard}/log")));
+    if config.archive.is_none() && (0..valid.shards()).any(has_archived) {
+        warnings.push(
+            "archive.to is not set, but this node has used an archive; it does not start if segments have moved there"
+                .to_owned(),
+        );
+    }
+    Ok(warnings)
 }
 
 /// Returns the warnings of every start. First raises the limit on open files as far as the system allows.
@@ -114,10 +136,11 @@ pub async fn surroundings(config: &Config, valid: &ValidConfig) -> Vec<String> {
         }
     }
     let stores = [
-        store("archive.to", config.archive.as_ref().map(|archive| &archive.to)),
-        store("backup.to", config.backup.as_ref().map(|backup| &backup.to)),
-        store("backup.keys-to", config.backup.as_ref().and_then(|backup| backup.keys_to.as_ref())),
+        ("archive.to", config.archive.as_ref().map(|archive| &archive.to), Write::IfAbsent),
+        ("backup.to", config.backup.as_ref().map(|backup| &backup.to), Write::Plain),
+        ("backup.keys-to", config.backup.as_ref().and_then(|it| it.keys_to.as_ref()), Write::Plain),
     ];
+    let stores = stores.map(|(key, address, write)| store(key, address, valid, write));
     warnings.extend(join_all(stores).await.into_iter().flatten());
     warnings
 }
@@ -169,9 +192,15 @@ fn is_installed(program: &str) -> bool {
     std::env::split_paths(&folders).any(|folder| folder.join(program).is_file())
 }
 
-async fn store(key: &str, address: Option<&String>) -> Option<String> {
+async fn store(
+    key: &str,
+    address: Option<&String>,
+    valid: &ValidConfig,
+    write: Write,
+) -> Option<String> {
     let address = address?;
-    let error = async { Place::open(address)?.probe().await }.await.err()?;
+    let file = format!("check-{:016x}", OsSeeds.next_u64());
+    let error = Place::probe(address, valid.region().as_str(), &file, write).await.err()?;
     Some(format!("{key} = {address}: {:#}", anyhow::Error::from(error)))
 }
 
