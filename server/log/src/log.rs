@@ -14,6 +14,7 @@
 //! - `reserve`: bytes reserved for a full disk. Derived.
 //! - `archive-cache/`: copies of objects of the [archive](crate::archive). Derived.
 //! - `rewrite.new`: a segment that compaction or compression is writing.
+//! - `repair.new`: a segment that is to replace a damaged one.
 //! - `quarantine/`: files that Raft cut away, or that a crash left without content. Never read.
 
 use std::ops::Range;
@@ -25,14 +26,14 @@ use bytes::Bytes;
 
 use crate::archive::cache::Cached;
 use crate::archive::pointer::Pointer;
-use crate::disk::Disk;
+use crate::disk::{Disk, OpenMode};
 use crate::error::{LogError, OpenError, ReadError};
 use crate::failure::Lack;
-use crate::hard_state::{HARD_STATE_PART_MAX, HardState};
+use crate::hard_state::{self, HARD_STATE_PART_MAX, HardState};
 use crate::options::LogOptions;
 use crate::record::{Record, RecordId};
 use crate::recovery;
-use crate::rewrite::Rewrite;
+use crate::rewrite::{self, Rewrite};
 use crate::state::{Op, SegmentView, Shared, State, Wake};
 use crate::writer::Writer;
 
@@ -186,6 +187,9 @@ impl Log {
         }
         if let Err(error) = check_order(&state, &records) {
             return Err((error, done));
+        }
+        if state.room != Room::Ok {
+            state.reserve_used += bytes as u64;
         }
         let last = records.len().wrapping_sub(1);
         let mut done = Some(done);
@@ -409,7 +413,25 @@ impl Log {
 
     /// Begins to write the sealed segment at `first` again. All its records must be committed.
     pub(crate) fn rewrite(&self, first: u64) -> std::io::Result<Rewrite> {
-        Rewrite::begin(Arc::clone(&self.shared), first)
+        self.rewrite_as(first, rewrite::NAME)
+    }
+
+    pub(crate) fn rewrite_as(&self, first: u64, name: &'static str) -> std::io::Result<Rewrite> {
+        Rewrite::begin(Arc::clone(&self.shared), first, name)
+    }
+
+    /// Asks the writer to seal the segment that begins with `first`, if records are still appended to it.
+    pub fn seal(&self, first: u64) {
+        self.enqueue(Box::new(drop), |_, _| Op::Seal { first });
+    }
+
+    /// Returns the segment with a durable record.
+    pub(crate) fn view(&self, index: u64) -> Option<SegmentView> {
+        self.shared.state.lock().segment_of(index).cloned()
+    }
+
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
     }
 
     /// Drops the durable records before `end` from memory.
@@ -486,11 +508,36 @@ impl Log {
         (state.room != Room::Ok).then_some(state.lack)
     }
 
-    /// Returns the first damaged record that a reader found since the log was opened. Its stored bytes are
-    /// not the bytes that were written. The value stays until the log is opened again, since damage seldom
-    /// comes alone.
+    /// Returns true if the disk is full, but small records that free space may still be appended. They may use a
+    /// quarter of the reserve. The rest is for Raft, and for the segments that compaction writes.
+    pub fn has_room_for_deletions(&self) -> bool {
+        let state = self.shared.state.lock();
+        (state.room, state.lack) == (Room::Low, Lack::Space)
+            && state.reserve_used < self.shared.options.reserve_bytes / 4
+    }
+
+    /// Returns true if the log's folder was removed or moved. Open files still take writes, which no start would find.
+    pub fn is_gone(&self) -> bool {
+        let opened = self.shared.disk.open(&hard_state::path(&self.shared.dir), OpenMode::Read);
+        opened.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+    }
+
+    /// Returns the first damaged record that a reader found, until its segment is [repaired](crate::Repair). Its stored
+    /// bytes are not the bytes that were written.
     pub fn damage(&self) -> Option<ReadError> {
         self.shared.state.lock().damage.clone()
+    }
+
+    /// Forgets damage in the segment that begins with `first`, because that is repaired or no longer needed.
+    pub fn forget_damage(&self, first: u64) {
+        self.shared.state.lock().damage.take_if(
+            |damage| matches!(damage, ReadError::Corrupt { segment, .. } if *segment == first),
+        );
+    }
+
+    /// Returns the path of the segment that begins with `first`, on the log's disk.
+    pub fn path_of(&self, first: u64) -> std::path::PathBuf {
+        crate::segment::path(&self.shared.dir, first)
     }
 
     /// Calls `ready` once an append of these records would not have to wait for others. For callers that must

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::archive::pointer::Pointer;
-use crate::compressed::Blocks;
+use crate::compressed::{Blocks, Trailer};
 use crate::disk::{DiskFile, OpenMode, is_out_of_files};
 use crate::error::ReadError;
 use crate::offsets::Table;
@@ -277,6 +277,33 @@ impl Shared {
         let _files = self.files.read();
         let part = Part::find(&self.state.lock(), &range).expect("Raft cuts no committed segment");
         part.read(self, max_bytes).inspect_err(|error| self.note_damage(error))
+    }
+
+    /// Does as [`read_file`](Self::read_file), and checks the file's header or trailer if `is_first`. Damage that it
+    /// finds has failed no reader, so it is not noted. Returns nothing if the records are not on this disk.
+    pub(crate) fn check_file(
+        &self,
+        range: Range<u64>,
+        max_bytes: usize,
+        is_first: bool,
+    ) -> Result<Vec<Record>, ReadError> {
+        let _files = self.files.read();
+        let Some(part) = Part::find(&self.state.lock(), &range) else { return Ok(Vec::new()) };
+        if is_first && !self.opens(&part.view).map_err(|error| part.io(error))? {
+            return Err(part.corrupt(0));
+        }
+        if part.view.pointer().is_some() { Ok(Vec::new()) } else { part.read(self, max_bytes) }
+    }
+
+    /// Returns true if the parts of a file that only a start reads are whole.
+    fn opens(&self, view: &SegmentView) -> io::Result<bool> {
+        let file = self.disk.open(&segment::path(&self.dir, view.id.first), OpenMode::Read)?;
+        Ok(segment::read_header(&*file)? == Some(view.id)
+            && match view.offsets {
+                Offsets::Compressed(_) => Trailer::read(&*file, view.id, file.len()?)?.is_some(),
+                Offsets::Archived(_) => Pointer::read(&*file, view.id)?.is_some(),
+                Offsets::Memory(_) | Offsets::Table => true,
+            })
     }
 
     fn open_segment(&self, view: &SegmentView) -> io::Result<Arc<OpenSegment>> {

@@ -50,6 +50,8 @@ pub struct RecordId {
 /// Bytes of a frame before its content.
 const FRAME_HEAD: usize = 8;
 const RECORD_HEAD: usize = 1 + 8 + 8 + 8;
+/// Offset of the term in the frame of a record.
+pub(crate) const TERM_AT: usize = FRAME_HEAD + 1 + 8;
 const MARK_CONTENT: usize = 1 + 8;
 /// Bytes that a mark takes in a file.
 pub(crate) const MARK_BYTES: usize = FRAME_HEAD + MARK_CONTENT;
@@ -154,6 +156,13 @@ fn checksum(seed: u32, offset: u64, content: &[u8]) -> u32 {
 /// Returns true if `bytes` begin with the length of a mark. This is a cheap way to skip other bytes.
 pub(crate) fn may_be_mark(bytes: &[u8]) -> bool {
     bytes.starts_with(&(MARK_CONTENT as u32).to_le_bytes())
+}
+
+/// Returns true if `bytes` begin like the frame of a record with one of these indexes.
+pub(crate) fn may_be_record(bytes: &[u8], indexes: &std::ops::Range<u64>) -> bool {
+    bytes.get(FRAME_HEAD..TERM_AT).is_some_and(|mut head| {
+        RecordKind::from_code(head.get_u8()).is_some() && indexes.contains(&head.get_u64_le())
+    })
 }
 
 /// Reads the frame at the start of `bytes`, which are stored at `offset`. Returns the frame and its length.

@@ -29,7 +29,7 @@ use crate::record::RecordId;
 use crate::segment::{self, HEADER_BYTES, Scan, SegmentId};
 use crate::state::{Offsets, SegmentView, Shared, State};
 use crate::writer::{Active, Writer};
-use crate::{reserve, roll};
+use crate::{repair, reserve, roll};
 
 pub(crate) struct Recovered {
     pub writer: Writer,
@@ -51,6 +51,10 @@ pub(crate) fn open(
     let found = folder.segments(&firsts, hard.slot.acknowledged, &mut opened)?;
     if options.archive.is_none() && found.views.iter().any(|view| view.pointer().is_some()) {
         return Err(OpenError::NoArchive);
+    }
+    if names.iter().any(|name| name == repair::NAME) {
+        // No compaction would remove the payloads in the remains of a repair.
+        let _ = disk.remove(&dir.join(repair::NAME));
     }
     let reserved = reserve::take(&*disk, dir, options.reserve_bytes);
     if let Err(error) = &reserved {
@@ -80,6 +84,7 @@ pub(crate) fn open(
         committed: None,
         room: if reserved.is_ok() { Room::Ok } else { Room::Low },
         lack: reserved.as_ref().err().and_then(Lack::of).unwrap_or(Lack::Space),
+        reserve_used: 0,
         damage: None,
         again: false,
         impatient: false,

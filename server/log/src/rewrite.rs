@@ -19,7 +19,7 @@ use crate::segment::{self, HEADER_BYTES};
 use crate::state::{Offsets, Shared};
 
 /// Name of the new file. If a crash leaves it behind, the next rewrite uses it again.
-const NAME: &str = "rewrite.new";
+pub(crate) const NAME: &str = "rewrite.new";
 /// Bytes between two syncs. Appends wait behind a sync, so syncs must be neither long nor many.
 const SYNC_EVERY: u64 = 2 << 20;
 
@@ -27,6 +27,8 @@ const SYNC_EVERY: u64 = 2 << 20;
 pub(crate) struct Rewrite {
     shared: Arc<Shared>,
     file: Arc<dyn DiskFile>,
+    /// Name of the new file, until it is finished.
+    name: &'static str,
     sealed: Sealed,
     /// Index of the next record.
     next: u64,
@@ -37,7 +39,7 @@ pub(crate) struct Rewrite {
 
 impl Rewrite {
     /// Begins a file that is compressed if the old one is.
-    pub(crate) fn begin(shared: Arc<Shared>, first: u64) -> io::Result<Self> {
+    pub(crate) fn begin(shared: Arc<Shared>, first: u64, name: &'static str) -> io::Result<Self> {
         let view = shared
             .state
             .lock()
@@ -45,9 +47,10 @@ impl Rewrite {
             .filter(|view| view.sealed && view.file.is_none())
             .cloned();
         let view = view.ok_or_else(|| io::Error::other("the segment is not sealed yet"))?;
-        let file = shared.disk.open(&shared.dir.join(NAME), OpenMode::ReadWrite)?;
+        let file = shared.disk.open(&shared.dir.join(name), OpenMode::ReadWrite)?;
         let sealed = Sealed { id: view.id, end: view.end, bytes: HEADER_BYTES };
-        let rewrite = Self { shared, file, sealed, next: first, offsets: Vec::new(), packer: None };
+        let rewrite =
+            Self { shared, file, name, sealed, next: first, offsets: Vec::new(), packer: None };
         rewrite.file.set_len(0)?;
         rewrite.file.write_all_at(0, &[&view.id.header()])?;
         if view.trailer().is_some() { rewrite.compressed() } else { Ok(rewrite) }
@@ -148,9 +151,9 @@ impl Rewrite {
         let Shared { disk, dir, .. } = &*self.shared;
         let path = segment::path(dir, self.sealed.id.first);
         // Freeing a large file takes time. While it is open, that does not happen under the lock.
-        let _old = disk.open(&path, OpenMode::Read)?;
+        let _old = disk.open(&path, OpenMode::Read);
         let alone = self.shared.files.write();
-        disk.rename(&dir.join(NAME), &path)?;
+        disk.rename(&dir.join(self.name), &path)?;
         self.publish(offsets, alone);
         disk.sync_dir(dir)
     }
@@ -164,6 +167,6 @@ impl Rewrite {
 impl Drop for Rewrite {
     fn drop(&mut self) {
         // An unfinished file only takes space. A finished one has another name.
-        let _ = self.shared.disk.remove(&self.shared.dir.join(NAME));
+        let _ = self.shared.disk.remove(&self.shared.dir.join(self.name));
     }
 }

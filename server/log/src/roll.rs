@@ -80,6 +80,15 @@ impl Writer {
         Ok(())
     }
 
+    /// Seals the active segment before it is full, if it begins with record `first`.
+    pub(crate) fn seal_early(&mut self, first: u64) {
+        if self.active.as_ref().is_some_and(|active| active.id.first == first && !active.empty)
+            && let Err(failed) = self.seal()
+        {
+            self.poison(failed, Vec::new());
+        }
+    }
+
     /// Sets aside a segment that was begun but got no record.
     pub(crate) fn drop_empty_segment(&mut self) -> Result<(), Failed> {
         let Some(active) = self.active.as_ref().filter(|active| active.empty) else {

@@ -80,7 +80,9 @@ impl Writer {
         }
         self.reserve = 0 < bytes;
         self.said_none = false;
-        self.shared.state.lock().room = Room::Ok;
+        let mut state = self.shared.state.lock();
+        (state.room, state.reserve_used) = (Room::Ok, 0);
+        drop(state);
         tracing::warn!(dir = ?self.dir(), "the log can grow again; new events are accepted");
     }
 }

@@ -87,6 +87,10 @@ pub(crate) enum Op {
     },
     /// Tries to reserve the bytes for a full disk again.
     Reserve,
+    /// Seals the active segment, if it begins with this record.
+    Seal {
+        first: u64,
+    },
 }
 
 impl Op {
@@ -94,7 +98,11 @@ impl Op {
         match self {
             Self::Append { record, .. } => record.stored_bytes(),
             Self::Vote { vote, .. } => vote.len(),
-            Self::Nothing { .. } | Self::Cut { .. } | Self::Purge { .. } | Self::Reserve => 0,
+            Self::Nothing { .. }
+            | Self::Cut { .. }
+            | Self::Purge { .. }
+            | Self::Reserve
+            | Self::Seal { .. } => 0,
         }
     }
 
@@ -105,7 +113,7 @@ impl Op {
             | Self::Cut { done, .. }
             | Self::Purge { done, .. }
             | Self::Vote { done, .. } => Some(done),
-            Self::Reserve => None,
+            Self::Reserve | Self::Seal { .. } => None,
         }
     }
 }
@@ -139,6 +147,8 @@ pub(crate) struct State {
     pub room: Room,
     /// Missing resource. Only meaningful while `room` is not `Ok`.
     pub lack: Lack,
+    /// Bytes of the records that were appended since `room` was last `Ok`.
+    pub reserve_used: u64,
     /// The first damage that a reader found.
     pub damage: Option<ReadError>,
     /// True if the writer should retry, once, what found no room.

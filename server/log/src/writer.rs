@@ -121,6 +121,7 @@ type Synced = Result<(), (Failed, Vec<Done>)>;
 enum Next {
     Write(Turn),
     Reserve,
+    Seal(u64),
     Close,
     Rest,
 }
@@ -223,6 +224,7 @@ impl Writer {
             Next::Rest => return false,
             Next::Write(turn) => self.write(turn),
             Next::Reserve => self.restore_reserve(),
+            Next::Seal(first) => self.seal_early(first),
             Next::Close => self.finish(),
         }
         true
@@ -262,6 +264,7 @@ impl Writer {
             Some(Op::Cut { end, done }) => Next::Write(Turn::Cut(end, done)),
             Some(Op::Purge { purge, done }) => Next::Write(Turn::Purge(purge, done)),
             Some(Op::Reserve) => Next::Reserve,
+            Some(Op::Seal { first }) => Next::Seal(first),
             Some(first @ (Op::Append { .. } | Op::Nothing { .. })) => {
                 Next::Write(self.take_run(&mut state, first))
             }
@@ -285,7 +288,11 @@ impl Writer {
                     dones.extend(done);
                 }
                 Op::Nothing { done } => dones.push(done),
-                Op::Cut { .. } | Op::Purge { .. } | Op::Vote { .. } | Op::Reserve => {
+                Op::Cut { .. }
+                | Op::Purge { .. }
+                | Op::Vote { .. }
+                | Op::Reserve
+                | Op::Seal { .. } => {
                     unreachable!("not in a run")
                 }
             }

@@ -16,7 +16,7 @@ use crate::segment::{HEADER_BYTES, SegmentId};
 const MAGIC: &[u8; 8] = b"ANABPTR\x01";
 
 /// Place of a segment's records in the archive.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Pointer {
     /// One after the segment's last record.
     pub end: u64,

@@ -21,6 +21,7 @@ mod parts;
 #[cfg(test)]
 mod recorded;
 mod recovery;
+mod scrub;
 mod slice;
 mod snapshot;
 mod stream;
@@ -49,6 +50,7 @@ pub use generation::{PreparedSnapshot, SnapshotWriter};
 pub use moving::{Moved, Mover};
 pub use parts::StoreIndex;
 pub use recovery::Recovery;
+pub use scrub::{ScrubError, Scrubber};
 pub use slice::{BundleRef, BundleSlice, PlacedEvent};
 pub use snapshot::{Snapshot, entry_rank};
 

@@ -54,13 +54,16 @@ impl Store {
     /// Returns true if this log has used its archive before.
     pub fn has_archive(&self) -> bool {
         let log = &self.shared.live.log;
-        log.archive().is_some_and(|archive| archive.marker.is_written() || log.is_archived(1))
+        log.archive().is_some_and(|archive| {
+            archive.marker.is_written() || log.is_archived(log.range().start)
+        })
     }
 
     /// Reads the object with an entry from the archive, past the cache. Returns the entry after the object, and the
-    /// outcome; `None` if the entry is not archived.
+    /// outcome; `None` if the entry is not archived. A purged entry stands for the first one of the log.
     pub fn verify_archived(&self, entry: u64) -> Option<(u64, Result<(), ReadError>)> {
         let log = &self.shared.live.log;
+        let entry = entry.max(log.range().start);
         let pointer = log.pointer(entry)?;
         let object = pointer.object_of(entry);
         Some((object.entries.end, log.archive()?.fetch(object).map(drop)))
@@ -144,7 +147,8 @@ impl Mover {
         // A fetch notes that an object is lost, or back.
         let lost: Vec<_> = archive.lost.lock().values().take(PATROL_OBJECTS).cloned().collect();
         let _ = lost.iter().try_for_each(|(object, _)| archive.fetch(object).map(drop));
-        let mut last = self.patrolled;
+        let purged = self.store.shared.live.log.range().start.saturating_sub(1);
+        let mut last = self.patrolled.max(purged);
         for _ in 0..PATROL_OBJECTS {
             let Some(pointer) = self.store.shared.live.log.pointer(last + 1) else { return Ok(0) };
             let object = pointer.object_of(last + 1);

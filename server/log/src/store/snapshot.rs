@@ -165,6 +165,11 @@ impl Folder {
         Snapshot::decode(self.clone(), &mut Reader::new(bytes)).map(Some).map_err(damaged)
     }
 
+    /// Returns true if the description of the current generation is whole. Writes nothing.
+    pub(super) fn has_current(&self, disk: &dyn Disk) -> Result<bool, StoreError> {
+        Ok(read(disk, &self.path.join(CURRENT), self.seed(0))?.is_some())
+    }
+
     /// Returns the generations that have a folder, finished or not.
     pub(super) fn generations(&self, disk: &dyn Disk) -> io::Result<Vec<u64>> {
         match disk.list(&self.path) {

@@ -8,4 +8,5 @@ mod damage;
 mod disks;
 mod full;
 mod purge;
+mod repair;
 mod support;

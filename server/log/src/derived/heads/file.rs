@@ -97,17 +97,23 @@ impl HeadFile {
             sections: Vec::new(),
             positions,
         };
-        let top_end = opened.bytes.saturating_sub(FOOTER_BYTES);
-        let footer = opened.read(&(top_end..opened.bytes))?;
+        opened.sections = opened.read_top()?;
+        Ok(opened)
+    }
+
+    fn read_top(&self) -> Result<Vec<Section>, Unreadable> {
+        let top_end = self.bytes.saturating_sub(FOOTER_BYTES);
+        let footer = self.read_block(&(top_end..self.bytes))?;
         let top_start = u64::from_le_bytes(SliceReader::new(&footer).array("footer")?);
-        let top = opened.read(&(top_start..top_end))?;
+        let top = self.read_block(&(top_start..top_end))?;
         let mut top = BlockReader::new(&top);
+        let mut sections = Vec::new();
         while let Some(mut value) = top.next_from(&[])? {
             let filter = extent(&mut value)?;
             let directory = extent(&mut value)?;
-            opened.sections.push(Section { last: top.name[..].into(), filter, directory });
+            sections.push(Section { last: top.name[..].into(), filter, directory });
         }
-        Ok(opened)
+        Ok(sections)
     }
 
     pub(super) fn path(&self) -> PathBuf {
@@ -117,15 +123,24 @@ impl HeadFile {
     /// Reads every block from the disk.
     pub(super) fn check(&self) -> Result<(), Unreadable> {
         let fresh = Self::open(&self.shared, self.positions.clone())?;
-        for section in &fresh.sections {
-            fresh.read(&section.filter)?;
-            let directory = fresh.read(&section.directory)?;
-            let mut directory = BlockReader::new(&directory);
-            while let Some(mut leaf) = directory.next_from(&[])? {
-                fresh.read(&extent(&mut leaf)?)?;
-            }
+        (0..fresh.sections.len()).try_for_each(|nth| fresh.check_part(nth).map(drop))
+    }
+
+    /// Returns the number of parts: the sections, and then the top.
+    pub(super) fn parts(&self) -> usize {
+        self.sections.len() + 1
+    }
+
+    /// Reads every block of one part from the disk. Returns about the number of its bytes.
+    pub(super) fn check_part(&self, nth: usize) -> Result<usize, Unreadable> {
+        let Some(section) = self.sections.get(nth) else { return self.read_top().map(|_| 0) };
+        let mut bytes = self.read_block(&section.filter)?.len();
+        let directory = self.read_block(&section.directory)?;
+        let mut directory = BlockReader::new(&directory);
+        while let Some(mut leaf) = directory.next_from(&[])? {
+            bytes += self.read_block(&extent(&mut leaf)?)?.len();
         }
-        Ok(())
+        Ok(bytes)
     }
 
     pub(super) fn find(&self, name: &[u8], hash: u64) -> Result<Option<StoredHead>, Unreadable> {
@@ -187,6 +202,10 @@ impl HeadFile {
 
     fn read(&self, extent: &Range<u64>) -> Result<Bytes, Unreadable> {
         self.shared.blocks_read.fetch_add(1, Relaxed);
+        self.read_block(extent)
+    }
+
+    fn read_block(&self, extent: &Range<u64>) -> Result<Bytes, Unreadable> {
         let mut bytes = vec![0; extent.end.min(self.bytes).saturating_sub(extent.start) as usize];
         self.file.read_exact_at(extent.start, &mut bytes)?;
         match bytes.split_last_chunk() {

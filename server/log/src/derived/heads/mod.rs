@@ -8,6 +8,7 @@ mod block;
 mod file;
 mod pin;
 mod read;
+mod scrub;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -30,6 +31,7 @@ use crate::store::Store;
 use file::{Checks, HeadFile};
 pub use pin::{NewSeries, Pin};
 use read::FileList;
+pub use scrub::HeadScrubber;
 use write::HeadWriter;
 
 /// Blocks by file and offset.
