@@ -21,7 +21,7 @@ use anabranch_backup::Anchor;
 use anabranch_core::DecodeError;
 use anabranch_core::codec::{Put, Reader};
 use anabranch_core::planted::{self, Bug};
-use anabranch_log::{Log, Record, RecordKind};
+use anabranch_log::{HardState, Log, Record, RecordKind};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -51,13 +51,23 @@ pub(super) struct Witness {
 impl Witness {
     /// Returns the witness of a log. An unreadable hard state stops the shard elsewhere.
     pub(super) fn of(log: &Log) -> Self {
-        let state = log.hard_state();
-        let vote = vote_from(state.vote).ok().flatten().unwrap_or(Vote::new(0, 0));
-        let committed = committed_from(state.committed).ok().flatten();
-        let indexes = (1..=committed.as_ref().map_or(0, index_of)).rev();
+        let witness = Self::of_state(log.hard_state());
+        let indexes = (1..=witness.committed_index()).rev();
         let mut records = indexes.map_while(|index| record(log, index));
         let command = records.find(|record| record.kind == RecordKind::Command);
-        Self { vote, committed, command: command.as_ref().map(Anchor::of).unwrap_or_default() }
+        Self { command: command.as_ref().map(Anchor::of).unwrap_or_default(), ..witness }
+    }
+
+    /// Returns the witness of a log whose records cannot be read.
+    pub(super) fn of_state(state: HardState) -> Self {
+        let vote = vote_from(state.vote).ok().flatten().unwrap_or(Vote::new(0, 0));
+        let committed = committed_from(state.committed).ok().flatten();
+        Self { vote, committed, command: Anchor::default() }
+    }
+
+    /// Returns the last committed entry, from 1; 0 if there is none.
+    pub(super) fn committed_index(&self) -> u64 {
+        self.committed.map_or(0, |committed| committed.index.saturating_add(1))
     }
 
     pub(super) fn encode(&self) -> Bytes {
@@ -164,6 +174,11 @@ impl History {
             *known = theirs.committed.max(*known);
         }
         Ok(())
+    }
+
+    /// Returns true if this log has the entries that another node knows to be committed.
+    pub(super) fn holds(&self, theirs: &Witness) -> bool {
+        theirs.committed.is_some_and(|committed| !self.contradicts(committed, theirs.command))
     }
 
     /// Halts if `node` is a voter. A learner or a former member must not stop the region.

@@ -1,6 +1,7 @@
 //! The identity of a node, and the checks that a message comes from the same region.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicIsize, Ordering};
 
 use anabranch_core::{Format, Incarnation, NodeId, RegionName, ShardId};
 use anabranch_proto::internal::Frame;
@@ -24,6 +25,8 @@ pub struct Identity {
     reads: Format,
     /// Releases of the other nodes of the region.
     announced: RwLock<BTreeMap<u64, Announced>>,
+    /// Number of shards that want to restart this node for a repair.
+    restarts: AtomicIsize,
 }
 
 impl Identity {
@@ -37,6 +40,7 @@ impl Identity {
             recorded: RwLock::default(),
             reads: Format::NEWEST,
             announced: RwLock::default(),
+            restarts: AtomicIsize::default(),
         }
     }
     /// Adds the name of the cluster.
@@ -114,6 +118,14 @@ impl Identity {
         if let Some(recorded) = self.recorded.read().get(&shard) {
             self.learn(shard, *recorded);
         }
+    }
+
+    /// Adds the wish of one shard to restart this node, or takes it back.
+    pub(super) fn wish_to_restart(&self, wishes: bool) {
+        self.restarts.fetch_add(if wishes { 1 } else { -1 }, Ordering::SeqCst);
+    }
+    pub(super) fn wishes_to_restart(&self) -> bool {
+        self.restarts.load(Ordering::SeqCst) > 0
     }
 
     /// Wraps a body in a frame for another node of the region.

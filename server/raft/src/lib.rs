@@ -10,6 +10,7 @@
 //! - history.rs, roll_call.rs and commit_mark.rs protect the last copy when a majority of the disks forgets.
 //! - formats.rs keeps older releases away from a finalized log.
 //! - purge.rs removes old entries, and snapshot.rs serves a node that still needs them.
+//! - repair.rs supplies entries that are damaged on one node.
 //! - vacancy.rs replaces a leader whose process has ended.
 //! - encoding.rs and wire.rs keep openraft's types off the disk and the wire.
 //!
@@ -37,6 +38,7 @@ mod passage;
 mod pipeline;
 mod propose;
 mod purge;
+mod repair;
 pub mod restore;
 mod roll_call;
 mod service;
@@ -59,6 +61,7 @@ pub use members::{MembershipError, TransferError};
 pub use memory::LOG_LOST;
 pub use passage::Passage;
 pub use propose::{ProposeError, Proposed, ReadIndexError};
+pub use repair::SupplyError;
 pub use service::RaftService;
 pub use snapshot::transfer::Fetcher;
 pub use snapshot::{SnapshotFailed, SnapshotPart, SnapshotParts, SnapshotSink, Snapshots, Staged};

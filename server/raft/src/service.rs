@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use anabranch_base::env::blocking;
 use anabranch_core::{DecodeError, ShardId};
 use anabranch_proto::internal::Frame;
 use anabranch_proto::internal::raft_server::{Raft as RaftRpc, RaftServer};
@@ -25,7 +26,7 @@ use super::memory::Forgotten;
 use super::snapshot::offer::Offer;
 use super::snapshot::transfer;
 use super::types::{AppendRequest, VoteReply, VoteRequest};
-use super::{terms, wire};
+use super::{repair, terms, wire};
 
 /// Receives Raft messages for the shards mounted on it. Clones are cheap.
 ///
@@ -335,6 +336,19 @@ impl RaftRpc for RaftService {
         let frames = group.give_snapshot(frame.from, least);
         let frames = frames.ok_or_else(|| Status::unimplemented("this shard has no snapshots"))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(frames))))
+    }
+
+    async fn entries(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
+        let frame = request.into_inner();
+        let history = self.route(&frame)?.peers().history.clone();
+        let asked = frame.body.clone();
+        Ok(self.reply(&frame, blocking(move || repair::give(&history, asked)).await?))
+    }
+
+    async fn may_restart(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
+        let frame = request.into_inner();
+        self.route(&frame)?.allow_restart()?;
+        Ok(self.reply(&frame, Bytes::new()))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

@@ -15,6 +15,7 @@ use futures_util::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::encoding::{
     committed_bytes, committed_from, membership_bytes, membership_from, vote_bytes, vote_from,
@@ -35,6 +36,13 @@ const ARCHIVE_AGAIN: Duration = Duration::from_secs(1);
 
 /// Pause before a read is tried again that failed because too many files were open.
 const OPEN_AGAIN: Duration = Duration::from_millis(500);
+
+/// Longest wait for the repair of a damaged record, and the pause between two looks at it.
+const REPAIR_WITHIN: Duration = Duration::from_secs(10);
+const REPAIR_LOOK: Duration = Duration::from_millis(100);
+
+/// Most records that one damaged block of a compressed segment has.
+const DAMAGED_MAX: usize = 512;
 
 /// The log of one shard, as openraft writes it.
 pub(super) struct Storage {
@@ -97,11 +105,12 @@ impl Reader {
     }
 
     /// Reads the entries of a range in openraft's numbers, which must lie within the log. If too many files
-    /// are open or the archive fails, it waits until that has passed. openraft would stop at the first error.
+    /// are open, the archive fails or a record is being repaired, it waits. openraft would stop at the first error.
     async fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
         if range.is_empty() {
             return Ok(Vec::new());
         }
+        let mut repaired_by = None;
         let records = loop {
             let wanted = range.start + 1..range.end + 1;
             let read = if self.log.is_archived(wanted.start) {
@@ -123,6 +132,18 @@ impl Reader {
                 Err(error) if error.is_out_of_files() => {
                     tracing::warn!(%error, "failed to read the log; trying again until it works");
                     tokio::time::sleep(OPEN_AGAIN).await;
+                }
+                Err(error @ ReadError::Corrupt { .. }) => {
+                    let until = *repaired_by.get_or_insert(Instant::now() + REPAIR_WITHIN);
+                    loop {
+                        if Instant::now() >= until {
+                            return Err(self.stop("read the log", &error));
+                        }
+                        tokio::time::sleep(REPAIR_LOOK).await;
+                        if self.log.damage().is_none() {
+                            break;
+                        }
+                    }
                 }
                 Err(error) => return Err(self.stop("read the log", &error)),
             }
@@ -184,6 +205,11 @@ impl RaftLogReader<TypeConfig> for Reader {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
+        // Only `get_log_id` asks like this, at a start, for the entry after the snapshot. That must work without the archive.
+        let first = Bound::Included(covered_index(&self.log));
+        if (range.start_bound().cloned(), range.end_bound().cloned()) == (first, first) {
+            return Ids(self.clone()).try_get_log_entries(range).await;
+        }
         let mut wanted = self.clamp(range);
         let mut entries = Vec::new();
         while !wanted.is_empty() {
@@ -237,8 +263,22 @@ impl RaftLogReader<TypeConfig> for Reader {
 }
 
 /// Reader of entries without their payloads. At a start, openraft searches the whole log for changes of the leader. That
-/// must work without the archive.
+/// must work without the archive, and despite a damaged record.
 struct Ids(Reader);
+
+/// Returns the identity of a record that is damaged, if the nearest whole ones on both sides are of one leader.
+fn id_of_damaged(log: &Log, index: u64) -> Option<RecordId> {
+    let read = |index: u64| log.read(index..index + 1, 0);
+    let Err(ReadError::Corrupt { segment, .. }) = read(index) else { return None };
+    let whole = |index| log.archived_id(index).or_else(|| Some(read(index).ok()?.pop()?.id()));
+    let before = (log.range().start..index).rev().take(DAMAGED_MAX).find_map(whole)?;
+    let after = (index + 1..log.range().end).take(DAMAGED_MAX).find_map(whole)?;
+    ((before.term, before.leader) == (after.term, after.leader)).then(|| {
+        // No reader has failed. The scrub will find it.
+        log.forget_damage(segment);
+        RecordId { index, ..before }
+    })
+}
 
 impl RaftLogReader<TypeConfig> for Ids {
     async fn try_get_log_entries<R>(&mut self, range: R) -> io::Result<Vec<Entry>>
@@ -247,7 +287,8 @@ impl RaftLogReader<TypeConfig> for Ids {
     {
         let mut entries = Vec::new();
         for index in self.0.clamp(range) {
-            match self.0.log.archived_id(index + 1) {
+            let log = &self.0.log;
+            match log.archived_id(index + 1).or_else(|| id_of_damaged(log, index + 1)) {
                 Some(id) => entries.push(Entry { log_id: log_id(id), payload: Payload::Blank }),
                 None => entries.extend(self.0.read(index..index + 1, 0).await?),
             }

@@ -72,6 +72,12 @@ impl Raft for Endless {
     async fn snapshot(&self, _: Request<Frame>) -> Result<Response<Self::SnapshotStream>, Status> {
         Err(Status::unimplemented("only appends and votes"))
     }
+    async fn entries(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
+        Err(Status::unimplemented("only appends and votes"))
+    }
+    async fn may_restart(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
+        Err(Status::unimplemented("only appends and votes"))
+    }
     async fn transfer_leader(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("only appends and votes"))
     }

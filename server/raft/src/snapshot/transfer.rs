@@ -69,12 +69,12 @@ pub(crate) async fn give(
     }
 }
 
-/// Fetches snapshots from other nodes of the region. It needs no running group.
+/// Fetches snapshots and entries from other nodes of the region. It needs no running group.
 pub struct Fetcher {
-    pub(super) identity: Arc<Identity>,
-    pub(super) shard: ShardId,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) shard: ShardId,
     pub(super) keys: Option<Arc<Keys>>,
-    pub(super) dialer: Dialer,
+    pub(crate) dialer: Dialer,
 }
 
 impl Fetcher {

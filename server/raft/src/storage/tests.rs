@@ -191,3 +191,29 @@ async fn the_log_is_not_purged_without_a_snapshot() {
     let mut reader = storage.get_log_reader().await;
     assert_eq!(reader.try_get_log_entries(..).await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn a_start_finds_the_leaders_although_a_record_between_them_is_damaged() {
+    let disk = MemoryDisk::new(1);
+    let options = LogOptions { segment_bytes: 1024, cache_bytes: 0, ..LogOptions::new([1; 16]) };
+    let (mut storage, mut writer) = open_with(&disk, options);
+    let later = |index| Entry {
+        log_id: LogId::new(LeaderId { term: 5, node_id: 1 }, index),
+        ..command(index)
+    };
+    let entries = Vec::from_iter((0..30).map(command).chain((30..41).map(later)));
+    for entry in &entries {
+        let _flushed = append(&mut storage, vec![entry.clone()]).await;
+        while writer.step() {}
+    }
+    let all = entries[0].log_id..=entries[40].log_id;
+    let whole = storage.get_log_reader().await.get_key_log_ids(all.clone()).await.unwrap();
+    // The search begins in the middle.
+    let log = storage.reader.log.clone();
+    let file = log.path_of(log.segments_from(21).next().unwrap().first_index);
+    let at = disk.content(&file).unwrap().windows(100).position(|it| it == [20; 100]).unwrap();
+    disk.flip_bit(&file, at as u64 * 8);
+    let found = storage.get_log_reader().await.get_key_log_ids(all).await.unwrap();
+    assert_eq!((found.len(), found), (2, whole));
+    assert!(log.damage().is_none());
+}
