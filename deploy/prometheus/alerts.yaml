@@ -253,6 +253,19 @@ groups:
         annotations:
           summary: "{{ $labels.region }}: the archive or one of its objects is unusable"
           runbook_url: docs/runbooks/backups.md
+      - alert: AnabranchDamagedFile
+        expr: max by (installation, region, node) (anabranch_damaged) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: node {{ $labels.node }} cannot repair a damaged file"
+          runbook_url: docs/runbooks/damaged-record.md
+      - alert: AnabranchScrubOld
+        expr: max by (installation, region, node) (anabranch_scrub_age_seconds) > 30 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: node {{ $labels.node }} has not read all its data for 30 days"
+          runbook_url: docs/runbooks/damaged-record.md
 
       - alert: AnabranchOpenFiles
         expr: |

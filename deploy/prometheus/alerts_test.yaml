@@ -324,6 +324,25 @@ tests:
           - exp_labels: {severity: ticket, region: eu}
             exp_annotations: {summary: "eu: the archive or one of its objects is unusable", runbook_url: docs/runbooks/backups.md}
 
+  - name: Node 1 repairs a file, node 2 cannot, and node 3 never ends its scrub
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_damaged{region="eu", node="1"}', values: 0x10 1 1 0x10}
+      - {series: 'anabranch_damaged{region="eu", node="2"}', values: 1x20}
+      - {series: 'anabranch_scrub_age_seconds{region="eu", node="1"}', values: 700000x20}
+      - {series: 'anabranch_scrub_age_seconds{region="eu", node="3"}', values: 2600000x20}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: AnabranchDamagedFile
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: eu, node: "2"}
+            exp_annotations: {summary: "eu: node 2 cannot repair a damaged file", runbook_url: docs/runbooks/damaged-record.md}
+      - eval_time: 12m
+        alertname: AnabranchScrubOld
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: eu, node: "3"}
+            exp_annotations: {summary: "eu: node 3 has not read all its data for 30 days", runbook_url: docs/runbooks/damaged-record.md}
+
   - name: A holder waits for payloads, first briefly and then for long
     interval: 1m
     input_series:

@@ -610,6 +610,7 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         memory: config.memory_of_a_shard(),
         archive_after: config.archive.as_ref().map(|archive| archive.after.0),
         compact_every: config.log.compact_every.0,
+        scrub_every: config.log.scrub_every.0,
         purge_after: config.log.purge.then_some(config.log.purge_after.0),
         data_dir: config.data_dir.clone(),
         nodes: config.voters.clone(),

@@ -52,6 +52,8 @@ bugs! {
     KurrentDbAnswersEarly = "kurrentdb-answers-early",
     /// A position of another region is taken for the same position in this one (law of KurrentDB).
     KurrentDbPositionAsOwn = "kurrentdb-position-as-own",
+    /// No scrub runs, so damage that no reader meets stays (law of recovery).
+    NeverScrubbed = "never-scrubbed",
     /// An upgrade is finalized although a node has not reported its release (law of upgrades).
     UnheardNodeIgnored = "unheard-node-ignored",
     /// A finalized log gives its events to a log of an older format (law of upgrades).

@@ -152,10 +152,10 @@ impl Api {
             return (false, has_left(self.gateway.identity()));
         }
         let node = self.gateway.identity().node();
-        let unreadable = shard.state().unreadable().map(|why| {
+        let damage = shard.state().integrity().damage.clone();
+        let unreadable = damage.or_else(|| shard.state().unreadable()).map(|why| {
             format!(
-                "events of this node's log cannot be read: {why}; other nodes have them, put another node in \
-                 the place of node {node} (docs/runbooks/damaged-record.md)"
+                "events of this node's log cannot be read: {why} (docs/runbooks/damaged-record.md)"
             )
         });
         let lack = shard.lack().map(|lack| match lack {

@@ -227,10 +227,19 @@ pub struct Log {
     /// Age below which entries are not purged.
     #[serde(skip_serializing_if = "Log::is_usual_purge_after")]
     pub purge_after: Span,
+    /// Time between two passes that read all stored data, to find damage.
+    #[serde(skip_serializing_if = "Log::is_usual_scrub_every")]
+    pub scrub_every: Span,
 }
 
 impl Log {
     const PURGE_AFTER: Span = Span::millis(2 * 86_400_000);
+    const SCRUB_EVERY: Span = Span::millis(7 * 86_400_000);
+
+    /// A written file omits the default, so that release 0.3.0 reads it.
+    fn is_usual_scrub_every(every: &Span) -> bool {
+        *every == Self::SCRUB_EVERY
+    }
 
     /// A written file omits the default, so that release 0.2.0 reads it.
     fn is_usual_purge_after(after: &Span) -> bool {
@@ -385,6 +394,7 @@ impl Config {
             compact_every: Span::millis(600_000),
             purge: true,
             purge_after: Log::PURGE_AFTER,
+            scrub_every: Log::SCRUB_EVERY,
         },
         archive: None,
         backup: None,

@@ -635,6 +635,13 @@ fn log(log: Log) -> Result<Log, ConfigError> {
             "must be at least 100ms",
         ));
     }
+    if !(Span::millis(1_000)..=Span::millis(3_650 * 86_400_000)).contains(&log.scrub_every) {
+        return Err(ConfigError::invalid(
+            "log.scrub-every",
+            log.scrub_every,
+            "must be from 1s to 3650d",
+        ));
+    }
     if log.reserve_size > RESERVE_MOST {
         let allowed =
             format!("must be at most {RESERVE_MOST}: this space on the disk is always in use");

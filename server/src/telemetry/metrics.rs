@@ -151,6 +151,11 @@ impl Page {
     pub(super) fn heads_repairs(&mut self, repairs: u64) {
         self.counter("heads_repairs", "Repairs of damaged files of heads", [([], repairs)])
     }
+    pub(super) fn integrity(&mut self, age: std::time::Duration, is_damaged: bool, repairs: u64) {
+        self.gauge("scrub_age_seconds", "Time since the last scrub has read all data of this node, or else since the node's start", [([], age.as_secs())]);
+        self.gauge("damaged", "1 if this node has found a damaged file, and has not repaired it yet; otherwise 0", [([], u64::from(is_damaged))]);
+        self.counter("segment_repairs", "Damaged segments of the log that this node has repaired while it ran", [([], repairs)])
+    }
     pub(super) fn memory_limit(&mut self, bytes: u64) {
         self.gauge("memory_limit_bytes", "Memory that this node divides among its caches and queues: `memory`, or its default", [([], bytes)])
     }

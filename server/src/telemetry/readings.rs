@@ -206,6 +206,8 @@ impl Readings {
         page.heads_bytes(heads.bytes);
         page.heads_blocks_read(heads.blocks_read);
         page.heads_repairs(heads.repairs);
+        let integrity = shard.state().integrity().clone();
+        page.integrity(integrity.scrubbed.elapsed(), integrity.damage.is_some(), tally.repairs());
     }
 
     /// Writes the consumer groups. Counting reads the log, so only the leader in a group's home does it.

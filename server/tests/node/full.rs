@@ -12,7 +12,7 @@ use anabranch_core::{Event, Request, ShardId};
 use anabranch_log::disk::MemoryDisk;
 use anabranch_log::index::Direction;
 use anabranch_log::{Lack, Room};
-use anabranch_server::config::{Config, Size};
+use anabranch_server::config::{Config, Size, Span};
 use anabranch_server::node::{Environment, Node};
 use anabranch_server::shard::{AppendError, Shard};
 use tokio::time::{sleep, timeout};
@@ -223,4 +223,27 @@ async fn a_node_out_of_open_files_reports_it_and_continues_when_it_can() {
     for node in region.nodes.iter().flatten() {
         timeout(SOON, node.drain()).await.expect("it stops");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_takes_deletions_and_compaction_makes_room_again() {
+    let (_dir, mut configs) = region(1);
+    let log = &mut configs[0].log;
+    (log.segment_size, log.reserve_size) = (Size(64 << 10), Size(1 << 20));
+    (log.compress, log.compact_every) = (false, Span::millis(100));
+    let disk = MemoryDisk::new(1);
+    disk.set_capacity(Some(3 << 20));
+    let node = start(&configs[0], &disk).await;
+    let shard = node.shards()[&ShardId(0)].clone();
+    let client = super::client(&configs);
+    let big = || client.append(STREAM, event("Big").payload(vec![b'.'; 30 << 10]));
+    while shard.room() == Room::Ok {
+        let _ = big().timeout(Duration::from_secs(2)).await;
+    }
+    let refused = shard.append(submission(), 1, SOON).await.unwrap_err();
+    assert!(matches!(refused, AppendError::Refused(Refusal::DiskFull)), "{refused:?}");
+    client.delete(STREAM).await.unwrap();
+    super::until("there is room", async || shard.room() == Room::Ok).await;
+    big().await.unwrap();
+    node.drain().await;
 }

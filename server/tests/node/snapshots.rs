@@ -264,9 +264,7 @@ async fn a_damaged_snapshot_is_fetched_from_another_node() {
     region.configs[2].log.purge = false;
     region.stop(2).await;
     region.run(2).await;
-    let mut segments = files(&disk, "shard-0/snapshot".as_ref());
-    segments.retain(|path| path.extension().is_some_and(|it| it == "seg"));
-    disk.flip_bit(&segments[0], disk.content(&segments[0]).unwrap().len() as u64 * 4);
+    rot(&disk, "shard-0/snapshot", "seg");
     assert!(region.shard(2).snapshot().unwrap().any(|chunk| chunk.is_err()));
     let reason = timeout(SOON, region.nodes[2].as_ref().unwrap().failed()).await.unwrap();
     assert!(reason.contains("the next start fetches one"), "{reason}");
@@ -287,32 +285,107 @@ async fn a_damaged_snapshot_is_fetched_from_another_node() {
     region.stop_all().await;
 }
 
+/// Flips a bit in the middle of the first file with this extension.
+fn rot(disk: &MemoryDisk, folder: &str, extension: &str) {
+    let mut all = files(disk, folder.as_ref());
+    all.retain(|path| path.extension().is_some_and(|it| it == extension));
+    disk.flip_bit(&all[0], disk.content(&all[0]).unwrap().len() as u64 * 4);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_with_a_damaged_log_hands_over() {
+async fn nodes_with_damaged_snapshots_restart_only_while_the_others_keep_a_quorum() {
     let mut region = Purging::start(3, 3).await;
-    let client = client(&region.configs);
-    for _ in 0..8 {
-        client.append("big-1", event("Big").payload(vec![b'.'; 30 << 10])).await.unwrap();
+    region.purge().await;
+    region.stop_all().await;
+    for at in 0..2 {
+        region.configs[at].log.purge = false;
+        region.configs[at].log.scrub_every = Span::millis(1_000);
+        region.run(at).await;
     }
-    region.check(2).await;
-    // Memory would hide the damage.
+    rot(&region.disks[0], "shard-0/snapshot", "seg");
+    let base = files(&region.disks[1], "shard-0/snapshot".as_ref());
+    region.disks[1].flip_bit(base.iter().find(|file| file.ends_with("base")).unwrap(), 80);
+    let damage = |region: &Purging, at| region.shard(at).state().integrity().damage.clone();
+    until("both find it", async || (0..2).all(|at| damage(&region, at).is_some())).await;
+    assert!(damage(&region, 1).unwrap().contains("/base"));
+    region.keep_one().await;
+    let has_failed = |region: &Purging, at| region.shard(at).raft().fatal().borrow().is_some();
+    assert!(!has_failed(&region, 0) && !has_failed(&region, 1), "the third node is down");
+
+    region.run(2).await;
+    for _ in 0..2 {
+        until("one stops", async || (0..2).any(|at| has_failed(&region, at))).await;
+        let at = usize::from(has_failed(&region, 1));
+        region.stop(at).await;
+        region.keep_one().await;
+        assert!(!has_failed(&region, 1 - at));
+        region.run(at).await;
+    }
+    for at in 0..2 {
+        region.check(at).await;
+        let scrubbed = region.shard(at).state().integrity().scrubbed;
+        until("it scrubs", async || region.shard(at).state().integrity().scrubbed > scrubbed).await;
+        assert_eq!(damage(&region, at), None);
+    }
+    region.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lone_node_names_a_damaged_file_of_heads_before_a_reader_meets_it() {
+    let mut region = Purging::start(1, 1).await;
+    region.purge().await;
+    region.stop(0).await;
+    region.configs[0].log.purge = false;
+    region.run(0).await;
+    region.check(0).await;
+    rot(&region.disks[0], "shard-0/heads", "heads");
+    let damage = || region.shard(0).state().integrity().damage.clone();
+    until("it is found", async || damage().is_some_and(|it| it.contains(".heads"))).await;
+    assert_eq!(region.shard(0).why_not_healthy(), None);
+    region.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_segment_that_the_others_have_purged_is_replaced_by_a_snapshot() {
+    let mut region = Purging::start(3, 3).await;
+    region.configs[2].log.purge = false;
     region.stop(2).await;
     region.run(2).await;
+    let client = client(&region.configs);
+    for _ in 0..8 {
+        client.append("gone-1", event("Big").payload(vec![b'.'; 30 << 10])).await.unwrap();
+    }
     region.check(2).await;
-    let damaged = region.shard(2);
+    region.stop(2).await;
+    region.purge().await;
+    // Without its table, the segment is scanned, and the log does not open.
+    region.disks[2].remove("shard-0/log/00000000000000000001.off".as_ref()).unwrap();
+    rot(&region.disks[2], "shard-0/log", "seg");
+    region.run(2).await;
+    region.check(2).await;
+    assert!(region.shard(2).snapshot().unwrap().all(|chunk| chunk.is_ok()));
+    region.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_with_damage_that_it_cannot_repair_hands_over() {
+    let mut region = Purging::start(2, 2).await;
+    region.purge().await;
+    // No purge may replace the files.
+    region.configs[1].log.purge = false;
+    region.stop(1).await;
+    region.run(1).await;
+    region.check(1).await;
+    let damaged = region.shard(1);
     until("it leads", async || {
         let leading = region.shard(leader(&region.nodes).await);
-        let _ = leading.raft().transfer_leadership(Some(3), SOON).await;
+        let _ = leading.raft().transfer_leadership(Some(2), SOON).await;
         damaged.raft().leadership().borrow().ready
     })
     .await;
-    let disk = &region.disks[2];
-    let mut segments = files(disk, "shard-0/log".as_ref());
-    segments.retain(|path| path.extension().is_some_and(|it| it == "seg"));
-    segments.sort();
-    disk.flip_bit(&segments[1], 8 * 1_000);
-    assert!((1..damaged.last_index()).any(|index| damaged.read_applied(index, 0).is_err()));
-    until("another node leads", async || leader(&region.nodes).await != 2).await;
+    rot(&region.disks[1], "shard-0/snapshot", "seg");
+    assert!(damaged.snapshot().unwrap().any(|chunk| chunk.is_err()));
+    until("the other node leads", async || leader(&region.nodes).await != 1).await;
     region.keep_one().await;
     region.stop_all().await;
 }

@@ -36,6 +36,7 @@ fn config(shard: ShardId, shards: u16) -> ShardConfig {
         archive_after: None,
         compact_every: Duration::from_secs(600),
         purge_after: None,
+        scrub_every: Duration::from_secs(3_600),
         data_dir: Default::default(),
         nodes: Default::default(),
         memory: Default::default(),

@@ -136,6 +136,7 @@ impl World {
             archive_after: None,
             compact_every: Duration::from_secs(600),
             purge_after: None,
+            scrub_every: Duration::from_secs(3_600),
             data_dir: Default::default(),
             nodes: Default::default(),
             memory: Default::default(),

@@ -120,6 +120,7 @@ impl Cluster {
             archive_after: None,
             compact_every: Duration::from_secs(600),
             purge_after: None,
+            scrub_every: Duration::from_secs(3_600),
             data_dir: Default::default(),
             nodes: Default::default(),
             memory: Default::default(),

@@ -86,6 +86,50 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
 }
 
 #[tokio::test]
+async fn after_a_purge_the_archive_is_checked_and_not_needed_for_a_start() {
+    let (dir, mut eu) = one_region();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    eu.stop();
+    eu.configure(
+        r#"log = { segment-size = "64KiB", compact-every = "100ms", purge-after = "0s" }"#,
+    );
+    eu.start();
+    let client = client("eu", &eu);
+    let fill = async |text: &str| {
+        let events = vec![event("Noted").payload(text.repeat(10) + "!"); 1_100];
+        client.append(format!("{text}-1"), events).await.unwrap();
+    };
+    fill("secret").await;
+    client.delete("secret-1").await.unwrap();
+    fill("public").await;
+    eventually("it purges", || !eu.data().join("shard-0/log/00000000000000000001.seg").exists());
+    eu.stop();
+    eu.configure(&format!("archive = {{ to = {archive:?}, after = \"0s\" }}"));
+    eu.start();
+    for text in ["middle", "newer", "newest"] {
+        fill(text).await;
+    }
+    eventually("the old events have moved", || !is_in_log(&eu, "middle!"));
+    assert!(!at(&eu, "archive verify").contains("has 0 objects"));
+    let events = at(&eu, "read --category public") + &at(&eu, "read --category middle");
+
+    // The entry after the snapshot is applied again, from the archive.
+    eu.stop();
+    std::fs::remove_dir_all(eu.data().join("checkpoints")).unwrap();
+    eu.start();
+    assert_eq!(at(&eu, "read --category public") + &at(&eu, "read --category middle"), events);
+
+    eu.stop();
+    std::fs::rename(archive.join("eu"), dir.path().join("aside")).unwrap();
+    eu.start();
+    assert!(try_at(&eu, "archive verify").unwrap_err().contains("it is missing"));
+    edit_config(&eu, |config| config.replace("archive = ", "# archive = "));
+    let check = crate::run(["serve", "--check", "--config", &eu.config()]);
+    assert!(crate::text(&check.stderr).contains("this node has used an archive"));
+}
+
+#[tokio::test]
 async fn a_folder_that_is_not_mounted_gets_no_segments_and_the_status_says_so() {
     let (dir, mut eu) = one_region();
     let [archive, share] = ["archive", "share"].map(|name| dir.path().join(name));

@@ -10,6 +10,7 @@ mod client_cases;
 mod compression;
 mod conflicts;
 mod cursors;
+mod damage;
 mod deleting;
 mod encryption;
 mod export;
@@ -56,7 +57,10 @@ use anabranch_server::config::Config;
 
 /// Returns a command with the binary, without the variables of the caller's environment.
 pub fn anabranch<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
-    let mut command = anabranch_local::process::command(env!("CARGO_BIN_EXE_anabranch").as_ref());
+    // An optimised build makes these tests much faster.
+    let program = std::env::var_os("ANABRANCH_TESTED");
+    let program = program.unwrap_or_else(|| env!("CARGO_BIN_EXE_anabranch").into());
+    let mut command = anabranch_local::process::command(program.as_ref());
     command.args(args);
     command
 }

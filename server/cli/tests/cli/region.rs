@@ -122,6 +122,11 @@ impl Region {
         self.process.as_mut().unwrap().signal(signal).unwrap();
     }
 
+    /// Returns the exit code, if the node has ended by itself.
+    pub fn ended(&mut self) -> Option<i32> {
+        self.process.as_mut().unwrap().0.try_wait().unwrap()?.code()
+    }
+
     /// Kills the node, as a crash does.
     pub fn kill(&mut self) {
         drop(self.process.take().unwrap());

@@ -6,15 +6,15 @@ use anabranch_local::process::Signal;
 use tempfile::tempdir;
 
 use crate::lifecycle::{at, refused, try_at};
-use crate::region::{Region, eventually};
+use crate::region::{Region, eventually, one_region};
 use crate::{anabranch, certificates};
 
-fn start_all(nodes: &mut [Region]) {
+pub fn start_all(nodes: &mut [Region]) {
     nodes.iter_mut().for_each(|node| node.spawn(anabranch::<&str>([])));
     nodes.iter().for_each(await_appends);
 }
 
-fn await_appends(node: &Region) {
+pub fn await_appends(node: &Region) {
     eventually("it takes appends", || try_at(node, "append a-1 Noted").is_ok());
 }
 
@@ -59,6 +59,14 @@ fn check_refuses_a_file_that_does_not_fit_the_data_of_a_running_node() {
     let file = fs::read_to_string(node.config()).unwrap().replace("shards = 1\n", "");
     fs::write(node.config(), format!("shards = 2\n{file}")).unwrap();
     refused(&node, "serve --check", "the configuration says cluster test with 2 shards");
+}
+
+#[test]
+fn a_node_stops_when_its_data_folder_is_emptied() {
+    let (_dir, mut node) = one_region();
+    fs::remove_dir_all(node.data()).unwrap();
+    fs::create_dir(node.data()).unwrap();
+    eventually("it stops", || node.ended().is_some_and(|code| code != 0));
 }
 
 #[test]

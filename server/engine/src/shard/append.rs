@@ -183,7 +183,7 @@ impl Shard {
         submission: Submission,
         found: Option<Box<Finding>>,
     ) -> Result<Appended, AppendError> {
-        if let Some(lack) = self.inner.log.lack() {
+        if let Some(lack) = super::room::lack_for(&self.inner.log, &submission) {
             return Err(lack.into());
         }
         if let Leadership { mine: false, leader, .. } = &*self.inner.raft.leadership().borrow() {

@@ -54,6 +54,7 @@ use super::fitness::{Fitness, WORD, Watch};
 use super::forks::watch_forks;
 use super::inlet::{Inlet, InletSink};
 use super::recall::Recall;
+use super::room::lack_for;
 use super::state::ShardState;
 use super::tally::Size;
 use super::wishes::Wishes;
@@ -457,7 +458,11 @@ impl Reign {
         // Callers that gave up need no answer, and some of them were told that nothing was written.
         jobs.retain(|job| !job.reply.is_closed() && job.claim.take());
         if let Some(lack) = lead.log.lack() {
-            return refuse_all(jobs, &lack.into());
+            let finds_no_room = |job: &mut Job| lack_for(&lead.log, &job.submission).is_some();
+            refuse_all(jobs.extract_if(.., finds_no_room).collect(), &lack.into());
+            if jobs.is_empty() {
+                return;
+            }
         }
         let (fitness, unix_ms) = self.fitness(lead);
         if fitness != Fitness::Fit {

@@ -17,7 +17,7 @@ use anabranch_core::region::{Outcome, Region};
 use anabranch_core::{Command, ShardId};
 use anabranch_log::Log;
 use anabranch_log::derived::Checkpoints;
-use anabranch_log::derived::heads::HeadFiles;
+use anabranch_log::derived::heads::{HeadFiles, HeadScrubber};
 use anabranch_log::store::Sealing;
 use anabranch_raft::{Identity, Machine, MachineFailed, Resume, Snapshots};
 use bytes::Bytes;
@@ -203,6 +203,11 @@ impl Checkpointer {
         }
         this.load_missing(applied);
         this
+    }
+
+    /// Begins a pass over the files of heads.
+    pub(super) fn scrub_heads(&self) -> HeadScrubber {
+        self.heads.files.scrubber()
     }
 
     /// Applies a batch that ends at `resume`. A checkpoint then has the whole batch or nothing of it.

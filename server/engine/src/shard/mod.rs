@@ -32,10 +32,12 @@ pub mod order;
 mod outlet;
 mod payloads;
 mod recall;
+mod repair;
 mod rest;
 mod retention;
 mod room;
 mod rules;
+mod scrub;
 mod siblings;
 pub mod snapshot;
 mod spread;
@@ -62,6 +64,7 @@ pub use open::{OpenError, ShardConfig, ShardParts};
 pub use payloads::{Incomplete, named_categories};
 pub(crate) use payloads::{caution, was_holder};
 pub use recall::LAST_RECEIVED;
+pub use repair::Integrity;
 pub use rules::{GroupStep, GroupSteps, converge_rules, group_place};
 pub use siblings::Siblings;
 pub use state::{Applied, BackupStatus, ShardState};
@@ -281,7 +284,10 @@ impl Shard {
         let machine = Arc::clone(&self.inner.machine);
         let log = self.inner.log.clone();
         anabranch_base::env::blocking(move || {
-            machine.write_now();
+            // A checkpoint would create the folder again.
+            if !log.is_gone() {
+                machine.write_now();
+            }
             log.close();
         })
         .await;

@@ -37,7 +37,7 @@ use super::trusted_clock::TrustedClock;
 use super::upkeep::{Fellows, Purging, Upkeep};
 use super::wishes::Wishes;
 use super::{BackupCheck, Inner, Shard, absent, order, room};
-use repair::{repaired_state, watch_damage};
+use repair::{repair_for_raft, repaired_log, repaired_state};
 use resume::Resumed;
 
 /// Number of appends that may wait for the sequencer.
@@ -72,6 +72,8 @@ pub struct ShardConfig {
     pub remembered: usize,
     /// Pause between two rounds of compaction.
     pub compact_every: Duration,
+    /// Time from the beginning of one scrub to that of the next.
+    pub scrub_every: Duration,
     /// Age at which segments move to the archive, if the log has one.
     pub archive_after: Option<Duration>,
     /// Age from which entries may be purged; `None` if they never are.
@@ -192,10 +194,9 @@ impl Shard {
     #[anabranch_base::boxed]
     pub async fn open(config: ShardConfig, parts: ShardParts) -> Result<Self, OpenError> {
         let shard = config.shard;
-        let log_dir = config.dir.join("log");
-        let (log, writer, opened) =
-            Log::open(Arc::clone(&parts.disk), &log_dir, config.log.clone())
-                .map_err(|source| OpenError::Log { shard, source })?;
+        let (log, writer, opened) = repaired_log(&config, &parts)
+            .await
+            .map_err(|source| OpenError::Log { shard, source })?;
         if let Some(torn) = &opened.torn {
             let bytes = torn.bytes;
             tracing::info!(%shard, bytes, "removed an unacknowledged end of the log, left by a crash");
@@ -229,9 +230,12 @@ impl Shard {
         );
         let net = Arc::clone(&parts.net);
         let tls = parts.tls.clone();
-        let raft = RaftGroup::start(group, log.clone(), Box::new(region_machine), net, tls)
-            .await
-            .map_err(|source| OpenError::Raft { shard, source })?;
+        let raft = tokio::select! {
+            biased;
+            raft = RaftGroup::start(group, log.clone(), Box::new(region_machine), net, tls) => raft,
+            never = repair_for_raft(&machine) => match never {},
+        };
+        let raft = raft.map_err(|source| OpenError::Raft { shard, source })?;
         let inner = Self::assemble(&config, parts, state, raft, log, machine);
         if let Err(error) = inner.check_members(&config) {
             inner.shutdown().await;
@@ -300,8 +304,8 @@ impl Shard {
         tasks.spawn(lead.run());
         tasks.spawn(order::follow(Arc::clone(&state), stop.subscribe()));
         tasks.spawn(Arc::clone(&machine.heads).keep(raft.clone(), stop.subscribe()));
-        tasks.spawn(watch_damage(Arc::clone(&machine), raft.clone(), stop.subscribe()));
-        tasks.spawn(room::keep(log.clone(), stop.subscribe()));
+        tasks.spawn(super::repair::keep(Arc::clone(&machine), raft.clone(), stop.subscribe()));
+        tasks.spawn(room::keep(Arc::clone(&machine), raft.clone(), stop.subscribe()));
         let region = parts.identity.region().clone();
         tasks.spawn(absent::keep(region, raft.clone(), stop.subscribe()));
         let upkeep = Upkeep {

@@ -17,11 +17,11 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Base;
 use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
 use super::payloads::{Incomplete, Missing};
 use super::siblings::Siblings;
 use super::tally::Tally;
+use super::{Base, Integrity};
 
 /// State of the scheduled backups, as this node knows it. The default stands for no schedule.
 #[derive(Debug, Clone, Default)]
@@ -66,6 +66,7 @@ pub struct ShardState {
     /// Reason why the last try to use the archive has failed, if it has.
     archive_problem: Mutex<Option<String>>,
     backup: Mutex<BackupStatus>,
+    integrity: Mutex<Integrity>,
     siblings: Siblings,
 }
 
@@ -94,6 +95,7 @@ impl ShardState {
             missing_payloads: Mutex::new(Some(Missing::default())),
             archive_problem: Mutex::default(),
             backup: Mutex::default(),
+            integrity: Mutex::new(Integrity { scrubbed: Instant::now(), damage: None }),
             siblings: Siblings::default(),
         }
     }
@@ -232,6 +234,10 @@ impl ShardState {
     /// Returns the state of the backups. The first shard holds it for all.
     pub fn backup(&self) -> MutexGuard<'_, BackupStatus> {
         self.backup.lock()
+    }
+    /// Returns what the scrub and the readers have found.
+    pub fn integrity(&self) -> MutexGuard<'_, Integrity> {
+        self.integrity.lock()
     }
     /// Describes a failed backup and a lost object of the archive, if there is either.
     pub fn copies_problem(&self) -> Option<String> {

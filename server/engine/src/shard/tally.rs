@@ -22,6 +22,9 @@ pub struct Tally {
     pub(super) applied_bytes: AtomicU64,
     pub(super) purges: AtomicU64,
     pub(super) installs: AtomicU64,
+    pub(super) repairs: AtomicU64,
+    /// Repairs that may have changed a segment, including those that have failed.
+    pub(super) rewrites: AtomicU64,
 }
 
 /// Counts of events that were written.
@@ -95,6 +98,11 @@ impl Tally {
     /// Returns the number of snapshots that this node has taken from others.
     pub fn snapshots_installed(&self) -> u64 {
         self.installs.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of damaged segments that were repaired while this node ran.
+    pub fn repairs(&self) -> u64 {
+        self.repairs.load(Ordering::Relaxed)
     }
 
     /// Returns the number of wrong signatures that other regions have sent.

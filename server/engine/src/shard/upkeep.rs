@@ -102,8 +102,8 @@ struct Rounds {
     phase: Phase,
     /// Hash of the compactor's state on the disk.
     saved: Option<blake3::Hash>,
-    /// Number of snapshots that were installed before the last step.
-    installs: u64,
+    /// Number of snapshots that were installed, and of segments that were repaired, before the last step.
+    replacements: u64,
 }
 
 impl Upkeep {
@@ -164,7 +164,7 @@ impl Upkeep {
             waiting: None,
             phase: Phase::Index { steps: 0 },
             saved: None,
-            installs: 0,
+            replacements: 0,
             of: self,
         }
     }
@@ -174,9 +174,10 @@ impl Rounds {
     fn step(&mut self) -> Result<(), RewriteError> {
         let checkpointer = Arc::clone(&self.of.checkpointer);
         let _upkeep = checkpointer.upkeep.lock();
-        let installs = self.of.state.tally().snapshots_installed();
-        if std::mem::replace(&mut self.installs, installs) != installs {
-            // The snapshot's table of deletions need not continue the one before.
+        let tally = self.of.state.tally();
+        let replacements = tally.snapshots_installed() + tally.rewrites.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.replacements, replacements) != replacements {
+            // A snapshot's table of deletions need not continue the one before. A repair may bring deleted payloads back.
             self.compactor = Compactor::new(self.of.state.store().clone());
             self.mover = Mover::new(self.of.state.store().clone());
             self.waiting = None;

@@ -30,6 +30,8 @@ use crate::stamp::Stamp;
 pub const STREAM: &str = "$access";
 /// Category of the audit log. Each region writes one stream of it.
 pub const AUDIT: &str = "$audit";
+/// Type of the audit log's record of a change that is about to be made.
+pub const AUDIT_ALLOWED: &str = "Allowed";
 /// Category of the events by which an idle region learns that it is not cut off.
 pub const HEARTBEAT: &str = "$heartbeat";
 /// Largest number of settings. Those that were removed do not count.

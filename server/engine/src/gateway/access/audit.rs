@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anabranch_core::atlas::access::AUDIT;
+use anabranch_core::atlas::access::{AUDIT, AUDIT_ALLOWED};
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, Request};
 use futures_util::future::BoxFuture;
@@ -39,6 +39,17 @@ pub(super) enum Outcome {
     Failed,
     Denied,
     NotLoggedIn,
+}
+
+impl Outcome {
+    fn kind(self) -> &'static str {
+        match self {
+            Self::Allowed => AUDIT_ALLOWED,
+            Self::Failed => "Failed",
+            Self::Denied => "Denied",
+            Self::NotLoggedIn => "NotLoggedIn",
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,7 +145,7 @@ impl Gateway {
             Event {
             stream: format!("{AUDIT}-{}", self.identity().region()),
             id: None,
-            kind: format!("{outcome:?}"),
+            kind: outcome.kind().to_owned(),
             metadata: BTreeMap::new(),
             payload: json!({ "user": user, "from": from, "node": self.identity().node().0, "action": action, "times": times }).to_string().into(),
         }
