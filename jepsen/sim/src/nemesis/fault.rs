@@ -196,7 +196,7 @@ pub enum What {
     SlowDisk(NodeAt, Duration),
     /// Kills the node and deletes its checkpoints.
     LostCheckpoints(NodeAt),
-    /// Flips a bit of a sealed segment for good. The node is replaced at the end.
+    /// Flips a bit of a sealed segment for good. The node repairs it, or is replaced.
     RottenBit(NodeAt, u64),
     /// Stops all traffic into and out of the node.
     Pause(NodeAt),

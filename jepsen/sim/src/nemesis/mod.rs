@@ -13,6 +13,7 @@ use std::time::Duration;
 use anabranch_core::ShardId;
 use anabranch_log::disk::{Disk, MemoryDisk};
 use anabranch_server::node::Scope;
+use anabranch_server::shard::Shard;
 use tokio::sync::watch;
 
 pub use fault::{Fault, Kind, What};
@@ -49,6 +50,8 @@ pub struct Nemesis {
     replaced: BTreeSet<NodeAt>,
     /// Node that has lost its disk, until it is healthy again.
     healing: Option<NodeAt>,
+    /// Node with a flipped bit, until it has repaired that.
+    rotten: Option<NodeAt>,
     /// Voters that a region should have, for regions where a fault changed them.
     voters: BTreeMap<usize, BTreeSet<NodeAt>>,
     /// Copies of the disks of a region, from the time when the copy was made.
@@ -85,6 +88,7 @@ impl Nemesis {
             overload,
             replaced: BTreeSet::new(),
             healing: None,
+            rotten: None,
             voters: BTreeMap::new(),
             copies: BTreeMap::new(),
             rolled_back: None,
@@ -181,7 +185,13 @@ impl Nemesis {
         touched.all(|(region, wanted)| &voters_of(cluster, *region) == wanted)
             && replaced.all(|at| self.gone.contains(at))
             && self.healing.is_none()
+            && self.unrepaired().is_none()
             && self.operators_are_done(cluster)
+    }
+
+    /// Returns the node that still has a flipped bit, unless its region was given up.
+    pub fn unrepaired(&self) -> Option<NodeAt> {
+        self.rotten.filter(|at| !self.given_up().contains(&at.0))
     }
 
     /// Returns true if all nodes of the region are voters. Only then may one of them be lost for good or
@@ -190,7 +200,7 @@ impl Nemesis {
         let voters = voters_of(cluster, region);
         voters.len() == cluster.shape().nodes[region]
             && voters == self.wanted(cluster, region)
-            && self.healing.is_none_or(|at| at.0 != region)
+            && self.healing.iter().chain(&self.rotten).all(|at| at.0 != region)
     }
 
     fn is_up(&self, cluster: &Cluster, at: NodeAt) -> bool {
@@ -433,8 +443,8 @@ impl Nemesis {
         }
     }
 
-    /// Flips a bit in a sealed segment or the snapshot of a node that was just killed, and starts the node again. After the
-    /// restart, nothing in memory hides the damage. A spare node replaces the node.
+    /// Flips a bit in a sealed segment or the snapshot. The node may be killed and started, so that nothing in memory hides
+    /// the damage. It must repair that, unless a spare node takes its place.
     fn rot(&mut self, cluster: &mut Cluster, nth: usize, at: NodeAt, bit: u64) -> bool {
         if !self.is_up(cluster, at) || !self.is_whole(cluster, at.0) {
             return false;
@@ -451,10 +461,16 @@ impl Nemesis {
         }
         let file: PathBuf = files.swap_remove(bit as usize % files.len());
         let bits = disk.content(&file).map_or(0, |content| content.len() as u64 * 8);
-        self.take_down(cluster, nth, at, false);
+        let draw = bit >> 32;
+        if draw.is_multiple_of(2) {
+            self.take_down(cluster, nth, at, false);
+        }
         disk.flip_bit(&file, bit % bits);
         self.bring_up(cluster, nth, at);
-        self.replace(cluster, at);
+        self.rotten = Some(at);
+        if draw.is_multiple_of(3) {
+            self.replace(cluster, at);
+        }
         true
     }
 
@@ -498,6 +514,7 @@ impl Nemesis {
         self.rebuild_learner(cluster);
         self.vouch(cluster);
         self.healing.take_if(|at| self.gone.contains(at) || is_healthy(cluster, *at));
+        self.rotten.take_if(|at| self.gone.contains(at) || is_intact(cluster, *at));
         let seats: Vec<_> = cluster.seats().cloned().collect();
         for seat in &seats {
             let held = self.down.get(&seat.at).is_some_and(|faults| !faults.is_empty());
@@ -539,6 +556,17 @@ fn is_healthy(cluster: &Cluster, at: NodeAt) -> bool {
         .seat(at)
         .with(|node| node.shards().values().all(|shard| shard.why_not_healthy().is_none()));
     said == Some(true)
+}
+
+/// Returns true if a node runs, and all of its log and snapshot can be read from its disk.
+fn is_intact(cluster: &Cluster, at: NodeAt) -> bool {
+    let is_whole = |shard: &Shard| {
+        let end = shard.state().applied().borrow().index + 1;
+        let mut pass = shard.state().store().scrubber(end, false);
+        std::iter::from_fn(|| (!pass.is_done()).then(|| pass.step())).all(|step| step.is_ok())
+    };
+    is_healthy(cluster, at)
+        && cluster.seat(at).with(|node| node.shards().values().all(is_whole)) == Some(true)
 }
 
 /// Returns the leader of the region. If several nodes think that they are the leader, returns the one with

@@ -376,6 +376,8 @@ impl Run {
         }
         let is_done = self.nemesis.operators_are_done(&self.cluster);
         let unfinished = (!is_done).then(|| "a change of the regions did not finish".to_owned());
+        let unrepaired =
+            self.nemesis.unrepaired().map(|at| format!("{at} has not repaired its disk"));
         self.nemesis.leave_behind(&mut self.cluster);
         if self.features.has_any(&[
             Feature::Deletion,
@@ -414,7 +416,13 @@ impl Run {
             within: self.settings.patience,
             served,
             agreed: agreed.is_ok().then_some(took),
-            not_converged: agreed.err().into_iter().flatten().chain(unfinished).collect(),
+            not_converged: agreed
+                .err()
+                .into_iter()
+                .flatten()
+                .chain(unfinished)
+                .chain(unrepaired)
+                .collect(),
         })
     }
 

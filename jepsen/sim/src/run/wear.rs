@@ -97,6 +97,7 @@ impl Wear {
                     ("a block of heads read from the disk", heads.blocks_read),
                     ("a merge of files of heads", heads.merges),
                     ("a repair of a file of heads", heads.repairs),
+                    ("a repair of a segment", shard.state().tally().repairs()),
                     ("a summary of the index", shard.state().store().index().summaries() as u64),
                     (DELAYED, shard.throttle().delayed()),
                     (PURGED, shard.state().tally().purges()),
