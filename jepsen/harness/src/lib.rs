@@ -21,4 +21,5 @@ pub mod nemesis;
 pub mod proxy;
 pub mod report;
 pub mod run;
+pub mod slips;
 pub mod torture;

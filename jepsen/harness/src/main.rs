@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anabranch_harness::cluster::{Blueprint, find_or_build, mib_for, new_folder};
 use anabranch_harness::run::{Findings, Settings, run};
-use anabranch_harness::{disasters, hostile, report};
+use anabranch_harness::{disasters, hostile, report, slips};
 use anyhow::Context;
 use clap::Parser;
 use rand::rngs::SmallRng;
@@ -37,6 +37,9 @@ struct Args {
     /// Instead of the usual faults, lets each region lose a majority of its disks, and rebuilds it.
     #[arg(long, conflicts_with_all = ["seconds", "minutes", "power", "coverage"])]
     disasters: bool,
+    /// Instead of the usual faults, lets an operator make mistakes, and flips bits.
+    #[arg(long, conflicts_with_all = ["disasters", "power", "coverage"])]
+    slips: bool,
     /// Also fails if a possible kind of fault never occurred, or if no node purged its log.
     #[arg(long)]
     coverage: bool,
@@ -127,6 +130,9 @@ fn begin(args: &Args) -> anyhow::Result<bool> {
         verdict
             .inspect_err(|why| eprintln!("{why:#}\nto repeat: --disasters --seed {seed}"))
             .is_ok()
+    } else if args.slips {
+        let verdict = until_signal(slips::run(&settings)).inspect_err(|_| kept())?;
+        verdict.inspect_err(|why| eprintln!("{why:#}\nto repeat: --slips --seed {seed}")).is_ok()
     } else {
         let findings = until_signal(run(&settings)).inspect_err(|_| kept())?;
         println!("\n{}", report::tables(&findings));

@@ -14,6 +14,9 @@ use super::credentials::Credentials;
 use super::{Cast, NODES, NodeAt, REGIONS, all_places, node_name};
 use crate::proxy::{Addresses, Links, Wires};
 
+/// Time between two scrubs. They run while faults strike, and must take nothing else for damage.
+pub(crate) const SCRUB_EVERY: Span = Span::millis(5_000);
+
 /// Addresses where a node listens.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NodeAddresses {
@@ -102,6 +105,7 @@ impl Papers {
         plan.common.log.cache_size = Some(Size::mib(16));
         // Segments are compacted and compressed, and heads go to the disk, while faults strike.
         plan.common.log.compact_every = Span::millis(500);
+        plan.common.log.scrub_every = SCRUB_EVERY;
         plan.common.log.heads_cache_size = Some(Size(64 << 10));
         for (region, name) in REGIONS.iter().enumerate() {
             let nodes = (0..NODES).map(|node| layout.node((region, node)));

@@ -7,6 +7,7 @@ mod config;
 mod credentials;
 mod disk;
 mod logs;
+mod mishaps;
 mod operator;
 mod process;
 mod rebuild;
@@ -29,11 +30,13 @@ use crate::proxy::{Links, Traffic, Wires};
 
 pub use binary::find_or_build;
 pub use clocks::Clocks;
+pub(crate) use config::SCRUB_EVERY;
 use config::{Layout, Papers, Role, node_id, others};
 use disk::SmallDisk;
 pub use disk::mib_for;
 pub use operator::ASK_AGAIN;
 use operator::Operator;
+pub(crate) use operator::Outcome;
 use process::Process;
 pub use process::command;
 use region::Node;
@@ -115,6 +118,12 @@ impl Network {
     /// Begins a client of one node, which logs in with the certificate of the node's region.
     pub fn operator_client(&self, at: NodeAt) -> Builder {
         self.papers.credentials[at.0].operator().region(REGIONS[at.0], [self.sight.url(at)])
+    }
+
+    /// Begins a client of all nodes of a region, which logs in likewise.
+    pub(crate) fn region_client(&self, region: usize) -> Builder {
+        let urls = (0..NODES).map(|node| self.sight.url((region, node)));
+        self.papers.credentials[region].operator().region(REGIONS[region], urls)
     }
 
     /// Runs `anabranch regions` once, with the configuration of a node. Returns true if the command succeeds.

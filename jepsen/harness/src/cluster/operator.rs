@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -17,6 +18,15 @@ const CHANGE_SECONDS: u64 = 6;
 pub const ASK_AGAIN: Duration = Duration::from_millis(300);
 /// Longest time for the command. It should end earlier.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// End of a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Done,
+    /// It has ended with this code and this message.
+    Failed(Option<i32>, String),
+    Killed,
+}
 
 /// Runs commands and keeps their output.
 #[derive(Debug, Clone)]
@@ -62,6 +72,24 @@ impl Operator {
         within_seconds: u64,
     ) -> anyhow::Result<bool> {
         self.command(config, &[words, &["--within", &within_seconds.to_string()]].concat()).await
+    }
+
+    /// Runs any command with the configuration of a node, and kills it after `within`.
+    pub(super) async fn outcome(
+        &self,
+        config: &Path,
+        words: &[&str],
+        within: Duration,
+    ) -> anyhow::Result<Outcome> {
+        let mut command = command(&self.binary, &self.log)?;
+        let child = command.args(words).arg("--config").arg(config).stderr(Stdio::piped()).spawn();
+        let child = child.with_context(|| format!("run `anabranch {}`", words.join(" ")))?;
+        let Ok(output) = timeout(within, child.wait_with_output()).await else {
+            return Ok(Outcome::Killed);
+        };
+        let Output { status, stderr, .. } = output.context("wait for a command")?;
+        let said = String::from_utf8_lossy(&stderr).trim().to_owned();
+        Ok(if status.success() { Outcome::Done } else { Outcome::Failed(status.code(), said) })
     }
 
     /// Runs any command with the configuration of a node. Returns true if it succeeds.
