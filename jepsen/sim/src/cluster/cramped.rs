@@ -15,6 +15,7 @@ pub fn draw(mut random: SmallRng, purges: bool) -> Log {
         index_cache_size: Some(one_of(&[1, 32 << 10, 1 << 20, 1 << 20])),
         reserve_size: Size(64 << 10),
         compact_every: Span::millis(500),
+        scrub_every: super::SCRUB_EVERY,
         compress: random.random_bool(0.8),
         purge: purges,
         purge_after: Span::millis(*[0, 1_000, 3_000].choose(&mut random).expect("not empty")),

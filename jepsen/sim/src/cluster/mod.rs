@@ -35,6 +35,8 @@ use crate::world::{Conditions, DiskPace, Gate, SimBackups, SimStorage, Weather, 
 use restore::{SAVED_KEYS, master_keys};
 use seat::SeatParts;
 
+/// Time between two scrubs. A bit may flip while the node runs, and has to be repaired before the run ends.
+const SCRUB_EVERY: Span = Span::millis(10_000);
 /// Port where every node serves its clients.
 pub const API_PORT: u16 = 4000;
 const RAFT_PORT: u16 = 4001;
@@ -157,6 +159,7 @@ impl Cluster {
             log: Log {
                 segment_size: Size(self.shape.segment_bytes),
                 reserve_size: Size(64 * 1024),
+                scrub_every: SCRUB_EVERY,
                 compact_every: if self.shape.deletes {
                     Span::millis(500)
                 } else {
