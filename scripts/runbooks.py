@@ -91,6 +91,7 @@ def main() -> None:
             subprocess.run(["umount", folder], check=True)
         check_missing_payloads(folder, answers)
         check_backup_ahead(folder, answers)
+        check_damage(folder, answers)
     alerts = Path(ROOT, "deploy/prometheus/alerts.yaml").read_text()
     unchecked = set(re.findall(r"runbook_url: \S+/([\w-]+)\.md", alerts)) - answers.checked
     assert not unchecked, f"alerts name the pages {unchecked}, but their commands did not run"
@@ -124,6 +125,19 @@ def check_backup_ahead(folder: str, answers: "Answers") -> None:
         answers.check("region-set-back", "is ahead of this region's log")
 
 
+def check_damage(folder: str, answers: "Answers") -> None:
+    """Flips a bit of an event on the only node of a region."""
+    with Scrubbed("scrubbed", 7101, sizes={"lone": 1}, folder=folder, binary=BINARY) as cluster:
+        cluster.start("lone")
+        cluster.must("lone", "append", "cart-1", "RottenLater")
+        cluster.must("lone", "append", "cart-1", "ItemAdded")
+        [segment] = [file for file in Path(folder).glob("lone*/shard-0/log/0*") if b"RottenLater" in file.read_bytes()]
+        with segment.open("r+b") as file:
+            file.seek(file.read().index(b"RottenLater"))
+            file.write(b"r")
+        answers.check("damaged-record", "events of this node's log cannot be read", "the region has no other node")
+
+
 class Holders(regions.Regions):
     """Regions of one node each. The commands of the pages reach ch."""
 
@@ -139,6 +153,13 @@ class BackedUp(Holders):
 
     def settings_of(self, region: str) -> str:
         return f'backup = {{to = "{self.folder}/backups", every = "200ms"}}'
+
+
+class Scrubbed(Holders):
+    """A region of one node that soon finds damage."""
+
+    def settings_of(self, region: str) -> str:
+        return 'log = {scrub-every = "1s", compress = false}'
 
 
 class Cluster(regions.Regions):
