@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anabranch_client::{AppendError, Client, Expect, Refusal, event};
+use anabranch_client::{Append, AppendError, Client, Expect, Refusal, event};
 use anabranch_core::SessionToken;
 use anabranch_proto::v1;
 use tokio::time::Instant;
@@ -13,6 +13,18 @@ use super::cluster::SOON;
 
 /// Long enough to be refused more than once.
 const SHORT: Duration = Duration::from_millis(1_500);
+
+/// Returns the error of an append that cannot succeed. If the time limit ends during an attempt, the client cannot know
+/// the outcome. It then asks again.
+async fn answer_to(append: impl Fn() -> Append) -> AppendError {
+    let end = Instant::now() + SOON;
+    loop {
+        let error = append().timeout(SHORT).await.unwrap_err();
+        if !matches!(error, AppendError::Unknown { .. }) || Instant::now() > end {
+            return error;
+        }
+    }
+}
 
 impl World {
     /// A client that is at home in one region, and may go to others.
@@ -54,7 +66,7 @@ async fn an_expected_revision_means_the_events_that_were_read_in_another_region(
 
     // Eu has another event under that number.
     let pay = || client.append("order-1", event("Paid")).expect(Expect::Revision(seen.revision));
-    let error = pay().timeout(SHORT).await.unwrap_err();
+    let error = answer_to(pay).await;
     assert!(matches!(&error, AppendError::NotCaughtUp { region, .. } if region == "eu"), "{error}");
     let noted = client.append("note-1", event("Noted")).await.unwrap();
     assert_eq!(noted.region(), "us", "which holds what was seen, and nothing is expected");
@@ -75,7 +87,7 @@ async fn appends_of_one_client_in_two_regions_come_in_their_order_everywhere() {
     in_us.append("order-1", event("Placed")).await.unwrap();
     in_eu.session().merge(&in_us.session().token()).unwrap();
     let pay = || in_eu.append("order-1", event("Paid"));
-    let error = pay().timeout(SHORT).await.unwrap_err();
+    let error = answer_to(pay).await;
     assert!(matches!(error, AppendError::NotCaughtUp { .. }), "{error}");
     assert_eq!(world.events(EU), 0, "not before its cause");
     world.join();
