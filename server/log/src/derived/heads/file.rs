@@ -103,9 +103,9 @@ impl HeadFile {
 
     fn read_top(&self) -> Result<Vec<Section>, Unreadable> {
         let top_end = self.bytes.saturating_sub(FOOTER_BYTES);
-        let footer = self.read_block(&(top_end..self.bytes))?;
+        let footer = self.read(&(top_end..self.bytes))?;
         let top_start = u64::from_le_bytes(SliceReader::new(&footer).array("footer")?);
-        let top = self.read_block(&(top_start..top_end))?;
+        let top = self.read(&(top_start..top_end))?;
         let mut top = BlockReader::new(&top);
         let mut sections = Vec::new();
         while let Some(mut value) = top.next_from(&[])? {
