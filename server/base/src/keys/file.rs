@@ -34,10 +34,11 @@ pub(super) struct KeyFile {
 }
 
 impl KeyFile {
+    /// If a full disk prevents a rotation, `master` becomes the key that still wraps the file.
     pub(super) fn open(
         disk: &dyn Disk,
         path: &Path,
-        master: &Master,
+        master: &mut Master,
     ) -> Result<(Self, Table), KeyError> {
         let file = disk.open(path, OpenMode::ReadWrite)?;
         rewrap::finish(disk, path, &*file)?;
@@ -48,12 +49,21 @@ impl KeyFile {
         }
         let (mut table, mut end) = parse(&bytes, master, |_| true)?;
         if !is_wrapped_by(&bytes, master) {
-            bytes = encode(table.records(), master);
-            let live = table.live();
-            (table, end) = parse(&bytes, master, |_| true)?;
-            assert_eq!(table.live(), live, "a new master key wraps every key");
-            rewrap::replace(disk, path, &*file, &bytes)?;
-            tracing::info!(?path, "the new master key is in use");
+            let new = encode(table.records(), master);
+            let (new_table, new_end) = parse(&new, master, |_| true)?;
+            assert_eq!(new_table.live(), table.live(), "a new master key wraps every key");
+            if rewrap::replace(disk, path, &*file, &new)? {
+                (bytes, table, end) = (new, new_table, new_end);
+                tracing::info!(?path, "the new master key is in use");
+            } else {
+                let old = master.all().find(|key| is_wrapped_by(&bytes, key)).cloned();
+                *master =
+                    master.all().cloned().fold(old.expect("it has opened the file"), Master::or);
+                tracing::error!(
+                    ?path,
+                    "the disk is full, so the old master key stays in use; free some space, and start the node again"
+                );
+            }
         }
         // After a failed sync, the system may show keys or zeroes that it will never write by itself.
         file.write_all_at(0, &[&bytes[..end as usize]])?;

@@ -127,10 +127,10 @@ impl Keys {
     pub fn open(
         disk: &dyn Disk,
         path: &Path,
-        master: Master,
+        mut master: Master,
         seeds: Arc<dyn Seeds>,
     ) -> Result<Self, KeyError> {
-        let (file, table) = KeyFile::open(disk, path, &master)?;
+        let (file, table) = KeyFile::open(disk, path, &mut master)?;
         Ok(Self {
             master,
             seeds,

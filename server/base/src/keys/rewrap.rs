@@ -3,7 +3,7 @@
 //! A rename would leave the old secrets in free blocks, where no `forget` reaches them. So the file is overwritten. A
 //! durable copy of the new content, with its hash, lets the next start finish that after a crash.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anabranch_log::disk::{Disk, DiskFile, OpenMode};
@@ -16,23 +16,34 @@ fn path_of_copy(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// Gives `file`, which is at `path`, a new content. A crash leaves the old one or the new one.
+/// Gives `file`, which is at `path`, a new content. A crash leaves the old one or the new one. Returns false if the disk has
+/// no space for the copy. The old content then stays.
 pub(super) fn replace(
     disk: &dyn Disk,
     path: &Path,
     file: &dyn DiskFile,
     bytes: &[u8],
-) -> io::Result<()> {
-    let copy = disk.open(&path_of_copy(path), OpenMode::CreateNew)?;
-    copy.write_all_at(0, &[bytes, blake3::hash(bytes).as_bytes()])?;
-    finish(disk, path, file)
+) -> io::Result<bool> {
+    let copied = (disk.open(&path_of_copy(path), OpenMode::CreateNew))
+        .and_then(|copy| copy.write_all_at(0, &[bytes, blake3::hash(bytes).as_bytes()]));
+    match copied {
+        Ok(()) => finish(disk, path, file).map(|()| true),
+        Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            match disk.open(&path_of_copy(path), OpenMode::Read) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                opened => destroy(disk, &path_of_copy(path), opened?.len()? as usize)?,
+            }
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Writes a whole copy over `file`, if there is one. Then destroys the copy.
 pub(super) fn finish(disk: &dyn Disk, path: &Path, file: &dyn DiskFile) -> io::Result<()> {
     let path = path_of_copy(path);
     match disk.open(&path, OpenMode::Read) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         opened => drop(opened?),
     }
     let copy = disk.open(&path, OpenMode::ReadWrite)?;
@@ -48,8 +59,13 @@ pub(super) fn finish(disk: &dyn Disk, path: &Path, file: &dyn DiskFile) -> io::R
         file.write_all_at(0, &[bytes, &zeroes])?;
         file.sync()?;
     }
-    copy.write_all_at(0, &[&vec![0; found.len()]])?;
+    destroy(disk, &path, found.len())
+}
+
+fn destroy(disk: &dyn Disk, path: &Path, len: usize) -> io::Result<()> {
+    let copy = disk.open(path, OpenMode::ReadWrite)?;
+    copy.write_all_at(0, &[&vec![0; len]])?;
     copy.sync()?;
-    disk.remove(&path)?;
+    disk.remove(path)?;
     disk.sync_dir(Path::new(""))
 }

@@ -241,6 +241,30 @@ fn a_rotation_that_fails_at_any_sync_loses_no_key_and_leaves_no_old_one() {
 }
 
 #[test]
+fn on_a_full_disk_the_old_master_key_stays_in_use_until_a_later_start() {
+    let disk = MemoryDisk::new(1);
+    // Other numbers than those of `open`, so that no two keys have the same id.
+    let seeds = Arc::new(Counting(AtomicU64::new(1_000)));
+    let rotate = || {
+        let both = Master::from([8; 32]).or(MASTER.into());
+        Arc::new(Keys::open(&disk, path(), both, seeds.clone()).unwrap())
+    };
+    let before = append(&open(&disk, MASTER).unwrap(), "ada", "s-1").unwrap();
+    let used = disk.content(path()).unwrap().len() as u64;
+    disk.set_capacity(Some(used + 30));
+    let keys = rotate();
+    assert_eq!(read(&keys, &before), READABLE);
+    assert_eq!(disk.list(Path::new("")).unwrap(), [FILE]);
+
+    disk.set_capacity(None);
+    let after = append(&keys, "bob", "s-1").unwrap();
+    assert!(matches!(open(&disk, [8; 32]), Err(KeyError::WrongMaster)));
+    rotate();
+    let new = open(&disk, [8; 32]).unwrap();
+    assert_eq!([read(&new, &before), read(&new, &after)], [READABLE, READABLE]);
+}
+
+#[test]
 fn a_grave_destroys_the_key_in_a_copy_and_an_old_copy_brings_nothing_back() {
     let [disk, saved] = [0, 1].map(MemoryDisk::new);
     let copy = |from: &MemoryDisk, to: &MemoryDisk| {
