@@ -39,7 +39,7 @@ pub enum SupplyError {
     /// Only a snapshot can replace it.
     #[error("the other nodes have purged entry {0}")]
     Purged(u64),
-    /// There is no other copy.
+    /// This node has the only copy.
     #[error("the region has no other node")]
     Alone,
     /// Another try may succeed.

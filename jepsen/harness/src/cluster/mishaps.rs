@@ -1,4 +1,4 @@
-//! What a clumsy operator and a bad disk do to a region.
+//! Mistakes of a clumsy operator, and faults of a bad disk, in one region.
 
 use std::fs::{self, File};
 use std::io;
