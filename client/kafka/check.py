@@ -22,6 +22,7 @@ import groups
 import kinds
 import logins
 import lost
+import mirrors
 import offsets
 import operators
 import producers
@@ -41,7 +42,7 @@ from world import World
 # The longest checks come first.
 MODULES = [apps, exiles, residency, recoveries, changelogs, durability]
 MODULES += [fences, epochs, lost, restores, purges, sizes, logins, quotas]
-MODULES += [groups, operators, offsets, producers, tours, kinds, topics, records, tools]
+MODULES += [groups, operators, offsets, producers, tours, kinds, topics, records, tools, mirrors]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.
 TURNS = Semaphore(12)
