@@ -176,9 +176,24 @@ def wrong_secret(eu: Regions) -> None:
     assert "check the credentials" in refused.stderr, refused
 
 
-def slow(eu: Regions) -> None:
+def stop(eu: Regions) -> None:
     eu.running["eu", 1].terminate()
     eu.running.pop(("eu", 1)).wait()
+
+
+def scrubbed(eu: Regions) -> None:
+    stop(eu)
+    Link.fetched = ()
+    eu.start("eu")
+    started = time.monotonic()
+    eventually("a scrub ends", lambda: metric("scrub_age_seconds") < time.monotonic() - started - 1, pause=0.3)
+    objects = listed(listed("archive/eu")[0] + "/shard-0")
+    assert {f"/events/{name}".encode() for name in objects} <= set(Link.fetched), Link.fetched
+
+
+def slow(eu: Regions) -> None:
+    """Four readers share one download. The scrub of this start adds none, because the last one has read the archive."""
+    stop(eu)
     Link.mode, Link.fetched = "slow", ()
     eu.start("eu")
     with ThreadPoolExecutor(4) as readers:
@@ -227,7 +242,7 @@ def main() -> None:
         os.environ.update(AWS_ENDPOINT=f"http://127.0.0.1:{PROXY}", AWS_ALLOW_HTTP="true")
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         with Regions("s3", NODE, "console", {"eu": 1}, SETTINGS, folder=f"{folder}/nodes") as eu:
-            for check in (absent, hanging, lost_object, wrong_secret, slow, restored_and_pruned):
+            for check in (absent, hanging, lost_object, wrong_secret, scrubbed, slow, restored_and_pruned):
                 began = time.monotonic()
                 check(eu)
                 print(f"{check.__name__}: passed in {time.monotonic() - began:.0f} s", flush=True)
