@@ -224,7 +224,7 @@ impl Session {
         // The settings of an empty topic need no permission to delete.
         let call = Call { is_checked: !configs.is_empty(), ..self.admin_call() };
         let added = self.change(call, &add).await;
-        if !was_homed && added.as_ref().is_err_and(|fault| fault.0 == Code::RequestTimedOut) {
+        if !was_homed && added.as_ref().is_err_and(|fault| fault.code == Code::RequestTimedOut) {
             self.end_unconfirmed_home(name).await;
         }
         added?;

@@ -132,7 +132,7 @@ impl Session {
                     None => {
                         tokio::task::yield_now().await;
                         let events = events_of(&checked.stream, part).map_err(|mut fault| {
-                            fault.3.iter_mut().for_each(|nth| *nth += before);
+                            fault.records.iter_mut().for_each(|nth| *nth += before);
                             fault
                         });
                         timed(part, events?)

@@ -52,7 +52,7 @@ pub(super) fn check_records(
         .zip(records)
         .filter_map(|(nth, record)| Some((nth, check_record(settings, now_ms, record).err()?)));
     let Some((first, mut fault)) = wrong.next() else { return Ok(()) };
-    fault.3 = [first].into_iter().chain(wrong.map(|(nth, _)| nth)).collect();
+    fault.records = [first].into_iter().chain(wrong.map(|(nth, _)| nth)).collect();
     Err(fault)
 }
 

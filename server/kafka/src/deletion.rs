@@ -111,7 +111,7 @@ impl Session {
         if !records.is_empty() {
             let append = submission(None, records.iter().map(Record::event).collect());
             let plan = |_: &_| Ok(Some(append.clone()));
-            self.change(self.admin_call(), &plan).await.map_err(|fault| fault.0)?;
+            self.change(self.admin_call(), &plan).await.map_err(|fault| fault.code)?;
         }
         Ok(first)
     }

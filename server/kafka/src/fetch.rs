@@ -190,7 +190,7 @@ fn bytes_in(fetched: &ByTopic<Fetched>) -> usize {
 
 impl Session {
     pub(super) fn readable(&self, topic: &str, partition: i32) -> Result<Partition, Code> {
-        self.check_not_sealed(Code::TopicAuthorizationFailed).map_err(|fault| fault.0)?;
+        self.check_not_sealed(Code::TopicAuthorizationFailed).map_err(|fault| fault.code)?;
         let partition = self.kafka.partition(&self.pass, &MAY_FETCH, topic, partition)?;
         // A node that is cut off from its region sends its consumers to the others.
         if self.gateway().shard_of_access().raft().is_in_touch() {

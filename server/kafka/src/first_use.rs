@@ -55,9 +55,9 @@ impl Session {
         let Ok(name) = category_of(topic) else { return Ok(()) };
         let Some(partitions) = self.announced(&name).await else { return Ok(()) };
         match Box::pin(self.create(topic, partitions, &Configs::new(), false)).await {
-            Ok(()) | Err(Fault(Code::TopicAlreadyExists, ..)) => Ok(()),
+            Ok(()) | Err(Fault { code: Code::TopicAlreadyExists, .. }) => Ok(()),
             // A region is away. No record was written, and the client asks again.
-            Err(Fault(Code::RequestTimedOut | Code::InvalidRequest, why, ..)) => {
+            Err(Fault { code: Code::RequestTimedOut | Code::InvalidRequest, why, .. }) => {
                 Err(Fault::new(Code::UnknownTopicOrPartition, why))
             }
             Err(fault) => Err(fault),

@@ -71,7 +71,7 @@ impl Session {
         self.pass
             .check_some(&Verb::Consume.on(Streams::ALL))
             .map_err(|_| Code::GroupAuthorizationFailed)?;
-        self.check_not_sealed(Code::GroupAuthorizationFailed).map_err(|fault| fault.0)?;
+        self.check_not_sealed(Code::GroupAuthorizationFailed).map_err(|fault| fault.code)?;
         coordinator::ask_group(self.kafka.gateway(), self.pass.on_behalf(), group, request).await
     }
 

@@ -124,7 +124,7 @@ pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) 
             session.give_up_if_cut_off(topic, partition, fault);
         }
     }
-    let worst = acks.iter().filter_map(|ack| Some(ack.as_ref().err()?.2)).max();
+    let worst = acks.iter().filter_map(|ack| Some(ack.as_ref().err()?.outcome)).max();
     if !wants_answer {
         return worst.map_or(Ok(false), |outcome| Err(Broken::NotWritten(outcome)));
     }
@@ -142,12 +142,12 @@ fn write_ack<'a>(out: &'a mut Out, ack: &Result<Ack, Fault>) -> &'a mut Out {
     let fault = ack.as_ref().err();
     let Ack { offset, append_time, first } =
         *ack.as_ref().unwrap_or(&Ack { offset: -1, append_time: -1, first: -1 });
-    out.code(fault.map(|fault| fault.0)).i64(offset);
+    out.code(fault.map(|fault| fault.code)).i64(offset);
     out.since(2, |out| out.i64(append_time)).since(5, |out| out.i64(first));
-    let wrong = fault.map_or(&[][..], |fault| &fault.3);
+    let wrong = fault.map_or(&[][..], |fault| &fault.records);
     out.since(8, |out| {
         out.structs(wrong, |out, nth| out.i32(*nth).null_text())
-            .optional_text(fault.map(|fault| &*fault.1))
+            .optional_text(fault.map(|fault| &*fault.why))
     })
 }
 
@@ -219,9 +219,11 @@ impl Session {
             let first = self.write_batch(first, within, verdict).await;
             *verdict = match &first {
                 Ok(_) => Verdict::Admitted,
-                Err(quota @ Fault(Code::NotEnoughReplicas, _, Outcome::Refused, _)) => {
-                    Verdict::Refused(quota.clone())
-                }
+                Err(
+                    quota @ Fault {
+                        code: Code::NotEnoughReplicas, outcome: Outcome::Refused, ..
+                    },
+                ) => Verdict::Refused(quota.clone()),
                 Err(_) => Verdict::Open,
             };
             written.push(first);
@@ -265,7 +267,7 @@ impl Session {
             let written = self.write_part(attempt, batch.events.take()).await.map_err(|fault| {
                 let partition =
                     self.kafka.partition(&self.pass, &[Verb::Append], &sent.topic, sent.partition);
-                if fault.0 == Code::InvalidRecord
+                if fault.code == Code::InvalidRecord
                     && partition != Ok(Partition::Log(batch.stream.clone()))
                 {
                     return Fault::new(Code::UnknownTopicOrPartition, "the topic is deleted");
@@ -365,7 +367,7 @@ impl Session {
         let found = writer.find(retry, &submission(None, events.to_vec()).into()).await?;
         let code = if is_sure { Code::OutOfOrderSequenceNumber } else { Code::NotEnoughReplicas };
         let why = "the batch before this one is not written";
-        found.map(Some).map_err(|_| Fault(code, why.to_owned(), Outcome::Refused, Vec::new()))
+        found.map(Some).map_err(|_| Fault { outcome: Outcome::Refused, ..Fault::new(code, why) })
     }
 }
 
@@ -389,16 +391,12 @@ fn after_records(fault: Fault, records: u64) -> Fault {
     if records == 0 {
         return fault;
     }
-    let Fault(code, why, outcome, _) = fault;
+    let Fault { code, why, outcome, .. } = fault;
     // These codes would say that nothing is written.
     let is_passing = matches!(code, Code::NotEnoughReplicas | Code::NotLeaderOrFollower);
     let code = if is_passing { Code::RequestTimedOut } else { code };
-    Fault(
-        code,
-        format!("the first {records} records are written; then: {why}"),
-        outcome,
-        Vec::new(),
-    )
+    let why = format!("the first {records} records are written; then: {why}");
+    Fault { outcome, ..Fault::new(code, why) }
 }
 
 impl From<AppendError> for Fault {
@@ -426,6 +424,7 @@ impl From<AppendError> for Fault {
             AppendError::Forgotten { .. } => Code::UnknownProducerId,
             AppendError::RegionsShort { .. } | AppendError::Unknown { .. } => Code::RequestTimedOut,
         };
-        Self(code, error.to_string(), outcome_of(&error.into()), Vec::new())
+        let fault = Self::new(code, &error);
+        Self { outcome: outcome_of(&error.into()), ..fault }
     }
 }

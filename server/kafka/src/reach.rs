@@ -57,7 +57,7 @@ impl Session {
 
     /// Makes a passing failure of a batch final, if this region is cut off and the batch needs another one.
     pub(super) fn give_up_if_cut_off(&self, topic: &str, partition: i32, fault: &mut Fault) {
-        let is_passing = matches!(fault.0, Code::NotEnoughReplicas | Code::RequestTimedOut);
+        let is_passing = matches!(fault.code, Code::NotEnoughReplicas | Code::RequestTimedOut);
         let needs_others = || {
             let category = category_of(topic).unwrap_or_default();
             self.kafka.state().region(|region| {
@@ -71,7 +71,8 @@ impl Session {
             })
         };
         if is_passing && needs_others() && self.note_cut_off() {
-            *fault = Fault(NOT_HELD, format!("{CUT_OFF}: {}", fault.1), fault.2, Vec::new());
+            fault.code = NOT_HELD;
+            fault.why = format!("{CUT_OFF}: {}", fault.why);
         }
     }
 }

@@ -51,7 +51,7 @@ fn plain_batch() -> Vec<u8> {
 /// Reads a batch after giving it the right length and checksum.
 fn decode(mut bytes: Vec<u8>) -> Result<Vec<Record>, Code> {
     batch::seal(&mut bytes);
-    Batch::decode(bytes.into()).and_then(|batch| batch.records()).map_err(|fault| fault.0)
+    Batch::decode(bytes.into()).and_then(|batch| batch.records()).map_err(|fault| fault.code)
 }
 
 /// Returns what a consumer gets of these events.
@@ -177,7 +177,7 @@ fn every_compression_is_read_and_none_beyond_the_limit() {
 fn an_altered_batch_is_refused_or_read_but_never_panics() {
     let mut flipped = plain_batch();
     flipped[HEAD] ^= 1;
-    assert_eq!(Batch::decode(flipped.into()).unwrap_err().0, Code::CorruptMessage);
+    assert_eq!(Batch::decode(flipped.into()).unwrap_err().code, Code::CorruptMessage);
     for batch in compressed(&plain_batch()[HEAD..]).into_iter().chain([plain_batch()]) {
         for at in 21..batch.len() {
             for byte in [0, 1, 0x7f, 0x80, 0xff] {

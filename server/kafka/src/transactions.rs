@@ -31,7 +31,8 @@ impl Session {
         self.pass
             .check_some(&Verb::Append.on(Streams::ALL))
             .map_err(|_| Code::TransactionalIdAuthorizationFailed)?;
-        self.check_not_sealed(Code::TransactionalIdAuthorizationFailed).map_err(|fault| fault.0)?;
+        self.check_not_sealed(Code::TransactionalIdAuthorizationFailed)
+            .map_err(|fault| fault.code)?;
         ask_transaction(self.gateway(), &self.pass.on_behalf(), id, request, batches).await
     }
 
@@ -189,7 +190,7 @@ pub(super) async fn add_partitions(
     let mut checked = Vec::new();
     for (topic, partitions) in from.structs(|from| Ok((from.text()?, from.list(In::i32)?)))? {
         // Producers ask again after this code.
-        let created = session.create_announced(&topic).await.map_err(|fault| match fault.0 {
+        let created = session.create_announced(&topic).await.map_err(|fault| match fault.code {
             Code::RequestTimedOut | Code::NotEnoughReplicas => Code::UnknownTopicOrPartition,
             code => code,
         });

@@ -44,19 +44,21 @@ pub(super) type Read<T> = Result<T, Broken>;
 /// Entries for partitions, by topic, in the order of a message.
 pub(super) type ByTopic<T> = Vec<(String, Vec<(i32, T)>)>;
 
-/// Error for a client, with words for those versions that have room for them, its outcome for the metrics, and the
-/// places of the records in a batch that have caused it.
+/// Error for a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fault(
-    pub(super) Code,
-    pub(super) String,
-    pub(super) Outcome,
-    pub(super) Vec<i32>,
-);
+pub(super) struct Fault {
+    pub(super) code: Code,
+    /// Words, for the versions that have room for them.
+    pub(super) why: String,
+    /// Outcome for the metrics.
+    pub(super) outcome: Outcome,
+    /// Places of the records in a batch that have caused it.
+    pub(super) records: Vec<i32>,
+}
 
 impl Fault {
     pub(super) fn new(code: Code, why: impl ToString) -> Self {
-        Self(code, why.to_string(), of_code(code), Vec::new())
+        Self { code, why: why.to_string(), outcome: of_code(code), records: Vec::new() }
     }
 }
 
@@ -319,8 +321,8 @@ impl Out {
     }
     /// Writes a code, and from a version on its words.
     pub(super) fn fault(&mut self, version: i16, fault: Option<&Fault>) -> &mut Self {
-        self.code(fault.map(|fault| fault.0))
-            .since(version, |out| out.optional_text(fault.map(|fault| &*fault.1)))
+        self.code(fault.map(|fault| fault.code))
+            .since(version, |out| out.optional_text(fault.map(|fault| &*fault.why)))
     }
 
     pub(super) fn optional_text(&mut self, text: Option<&str>) -> &mut Self {
