@@ -269,13 +269,16 @@ struct Ids(Reader);
 /// Returns the identity of a record that is damaged, if the nearest whole ones on both sides are of one leader.
 fn id_of_damaged(log: &Log, index: u64) -> Option<RecordId> {
     let read = |index: u64| log.read(index..index + 1, 0);
+    let was_known = log.damage().is_some();
     let Err(ReadError::Corrupt { segment, .. }) = read(index) else { return None };
     let whole = |index| log.archived_id(index).or_else(|| Some(read(index).ok()?.pop()?.id()));
     let before = (log.range().start..index).rev().take(DAMAGED_MAX).find_map(whole)?;
     let after = (index + 1..log.range().end).take(DAMAGED_MAX).find_map(whole)?;
     ((before.term, before.leader) == (after.term, after.leader)).then(|| {
         // No reader has failed. The scrub will find it.
-        log.forget_damage(segment);
+        if !was_known {
+            log.forget_damage(segment);
+        }
         RecordId { index, ..before }
     })
 }
