@@ -75,12 +75,14 @@ impl Process {
     /// Returns the times when the process exited without being killed, and the panics in its log.
     pub(super) fn deaths(&mut self) -> Vec<String> {
         self.notice_end();
-        let mut deaths = self.ended.clone();
-        if let Ok(file) = File::open(&self.log) {
-            let lines = BufReader::new(file).lines().map_while(Result::ok);
-            deaths.extend(lines.filter(|line| line.contains("panicked at")).take(5));
-        }
-        deaths
+        [self.ended.clone(), self.panics()].concat()
+    }
+
+    /// Returns the first panics in its log. A panic in a task need not end the process.
+    pub(super) fn panics(&self) -> Vec<String> {
+        let Ok(file) = File::open(&self.log) else { return Vec::new() };
+        let lines = BufReader::new(file).lines().map_while(Result::ok);
+        lines.filter(|line| line.contains("panicked at")).take(5).collect()
     }
 
     fn notice_end(&mut self) {

@@ -223,6 +223,13 @@ impl Region {
         deaths
     }
 
+    /// Returns the name of a node that has panicked, and its message.
+    pub(crate) fn first_panic(&self) -> Option<(&str, String)> {
+        self.nodes
+            .iter()
+            .find_map(|node| Some((&*node.name, node.process.panics().into_iter().next()?)))
+    }
+
     /// Kills all nodes and copies the data from the small disks, which disappear after the run.
     ///
     /// # Errors

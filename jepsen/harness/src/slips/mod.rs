@@ -75,9 +75,8 @@ pub async fn run(settings: &Settings) -> Result<Result<()>> {
             let random = SmallRng::seed_from_u64(0);
             Hands { region, network, load: &load, settings, random }.check_every_node().await?;
         }
-        let mut deaths = regions.iter_mut().flat_map(Region::deaths);
-        if let Some(panic) = deaths.find(|death| death.why.contains("panicked")) {
-            bail!("{}: {}", panic.node, panic.why);
+        if let Some((node, panic)) = regions.iter().find_map(Region::first_panic) {
+            bail!("{node}: {panic}");
         }
         let events: usize = (0..REGIONS.len()).map(|region| load.count(region)).sum();
         println!("all nodes show all {events} acknowledged events");
