@@ -7,7 +7,7 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::is_out_of_files;
+use crate::disk::{is_full, is_out_of_files};
 use crate::error::LogError;
 use crate::log::Done;
 use crate::state::{Op, Shared};
@@ -71,10 +71,6 @@ pub(crate) fn failed_open(doing: &'static str) -> impl Fn(io::Error) -> Failed {
 /// nothing was done.
 pub(crate) fn failed_unless_opened(doing: &'static str) -> impl Fn(io::Error) -> Failed {
     move |source| Failed { doing, lack: is_out_of_files(&source).then_some(Lack::Files), source }
-}
-
-pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Reason why the log accepts no more writes.

@@ -23,7 +23,8 @@ use anabranch_core::planted::{self, Bug};
 use bytes::Bytes;
 
 use crate::disk::DiskFile;
-use crate::failure::{Failed, Lack, StopOnPanic, Stopped, failed, failed_write, is_full};
+use crate::disk::is_full;
+use crate::failure::{Failed, Lack, StopOnPanic, Stopped, failed, failed_write};
 use crate::hard_state::{Acknowledged, HardState, HardStateFile};
 use crate::log::Done;
 use crate::purge::Purge;

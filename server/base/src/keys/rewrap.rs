@@ -6,7 +6,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use anabranch_log::disk::{Disk, DiskFile, OpenMode};
+use anabranch_log::disk::{Disk, DiskFile, OpenMode, is_full};
 
 use super::file::content;
 
@@ -28,7 +28,7 @@ pub(super) fn replace(
         .and_then(|copy| copy.write_all_at(0, &[bytes, blake3::hash(bytes).as_bytes()]));
     match copied {
         Ok(()) => finish(disk, path, file).map(|()| true),
-        Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+        Err(error) if is_full(&error) => {
             match disk.open(&path_of_copy(path), OpenMode::Read) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 opened => destroy(disk, &path_of_copy(path), opened?.len()? as usize)?,

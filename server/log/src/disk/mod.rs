@@ -72,6 +72,11 @@ pub fn is_out_of_files(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(23 | 24))
 }
 
+/// Returns true if the disk, or the user's quota, has no space left.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// A file that this process has locked. Dropping it releases the lock.
 pub type Lock = Box<dyn Any + Send + Sync>;
 

@@ -1,6 +1,5 @@
 //! Applies the entries that carry the snapshot of another region. All nodes come to the same outcome.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use anabranch_base::env::blocking;
 use anabranch_core::Incarnation;
 use anabranch_core::codec::DecodeError;
 use anabranch_core::region::{Outcome, Refused};
+use anabranch_log::disk;
 use anabranch_log::store::StoreError;
 use anabranch_raft::{MachineFailed, Resume};
 use bytes::Bytes;
@@ -60,7 +60,7 @@ fn is_full(error: &SnapshotError) -> bool {
     else {
         return false;
     };
-    matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    disk::is_full(source)
 }
 
 impl From<DecodeError> for Stop {
