@@ -1,6 +1,16 @@
 //! Times as people read them.
 
+use anabranch_core::happened::parse_time;
 use chrono::{DateTime, SecondsFormat, Utc};
+
+/// End of the year 9999, in milliseconds since 1970. RFC 3339 and most libraries know no later time.
+pub const CALENDAR_END_MS: u64 = 253_402_300_800_000;
+
+/// Reads an event's own time for a client that makes a date of it. Returns `None` also for a time after the year 9999,
+/// such as one in nanoseconds.
+pub fn parse_date_ms(text: &str) -> Option<u64> {
+    parse_time(text).filter(|unix_ms| *unix_ms < CALENDAR_END_MS)
+}
 
 /// A Unix time in milliseconds as RFC 3339 in UTC. A time beyond the calendar becomes its last moment.
 pub fn utc(unix_ms: u64) -> String {

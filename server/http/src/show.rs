@@ -3,9 +3,9 @@
 use std::fmt::Display;
 
 use anabranch_base::hex::to_hex;
-use anabranch_base::utc::utc;
+use anabranch_base::utc::{parse_date_ms, utc};
 use anabranch_core::Dot;
-use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::happened::TIME_KEY;
 use anabranch_core::query::split_tags;
 use anabranch_proto::convert::event_id;
 use anabranch_proto::v1;
@@ -46,7 +46,7 @@ pub(crate) fn why(refused: &v1::refusal::Group) -> String {
 }
 
 pub(crate) fn event(event: &v1::RecordedEvent) -> String {
-    let own_time = event.metadata.get(TIME_KEY).and_then(|time| parse_time(time));
+    let own_time = event.metadata.get(TIME_KEY).and_then(|time| parse_date_ms(time));
     let (tags, metadata) = split_tags(&event.metadata);
     let mut object = json!({
         "dot": dot(event.dot.as_ref()),

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use anabranch_base::utc::parse_date_ms;
 pub use anabranch_core::event::LINK;
 use anabranch_core::happened::{RECOVERED_KEY, TIME_KEY, parse_time};
 use anabranch_core::residency::WITHHELD;
@@ -204,7 +205,7 @@ pub(super) fn recorded(
         pairs.remove(CONTENT_TYPE);
     }
     let unix_ms =
-        pairs.remove(TIME_KEY).and_then(|time| parse_time(&time)).unwrap_or(event.unix_ms);
+        pairs.remove(TIME_KEY).and_then(|time| parse_date_ms(&time)).unwrap_or(event.unix_ms);
     let content_type = pairs.remove(CONTENT_TYPE).unwrap_or_else(|| {
         let is_json = serde_json::from_slice::<serde::de::IgnoredAny>(&event.payload).is_ok();
         if is_json { JSON } else { BINARY }.to_owned()
@@ -272,6 +273,16 @@ mod tests {
             (&br#"{"by":"ada"}"#[..], JSON)
         );
         assert_eq!(shown(BTreeMap::new(), "{").system[CONTENT_TYPE], BINARY);
+    }
+
+    #[test]
+    fn a_time_after_the_year_9999_is_not_shown_as_the_creation() {
+        let created = |time: &str| {
+            let metadata = [(TIME_KEY.to_owned(), time.to_owned())].into();
+            shown(metadata, "{}").system[CREATED].clone()
+        };
+        assert_eq!(created("5"), "50000");
+        assert_eq!(created("1767225600000000000"), shown(BTreeMap::new(), "{}").system[CREATED]);
     }
 
     #[test]

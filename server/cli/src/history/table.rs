@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anabranch_core::happened::TIME_KEY;
 use anabranch_core::json::is_unicode;
 use anabranch_core::query::split_tags;
+use anabranch_server::utc::CALENDAR_END_MS;
 use bytes::Bytes;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, Int64Type};
@@ -38,9 +39,6 @@ const ROW_BYTES: usize = 1024;
 /// Bytes of memory that a pair of metadata takes besides its texts, about.
 const PAIR_BYTES: usize = 128;
 
-/// End of the year 9999, in milliseconds since 1970. One later time makes DuckDB's queries of the whole column fail.
-const TIME_END_MS: u64 = 253_402_300_800_000;
-
 /// Parquet file that is being written.
 pub(super) struct Table {
     file: SerializedFileWriter<File>,
@@ -62,7 +60,7 @@ impl Table {
         self.lines += 1;
         self.bytes += ROW_BYTES + PAIR_BYTES * entry.metadata.len() + entry.bytes();
         let mut row = Entry { line: self.lines, ..entry.clone() };
-        if row.unix_ms >= TIME_END_MS {
+        if row.unix_ms >= CALENDAR_END_MS {
             row.metadata.insert(TIME_KEY.to_owned(), row.unix_ms.to_string());
         }
         self.rows.push(row);
@@ -78,7 +76,7 @@ impl Table {
 
     fn write_rows(&mut self) -> Result<()> {
         let numbers: [fn(&Entry) -> Option<u64>; 2] =
-            [|row| Some(row.line), |row| Some(row.unix_ms).filter(|time| *time < TIME_END_MS)];
+            [|row| Some(row.line), |row| Some(row.unix_ms).filter(|time| *time < CALENDAR_END_MS)];
         let texts: [fn(&Entry) -> Option<Bytes>; 10] = [
             |row| Some(row.region.clone().into()),
             |row| Some(row.stream.clone().into()),

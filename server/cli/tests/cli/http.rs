@@ -79,6 +79,17 @@ fn payloads_and_names_come_back_as_they_were_sent() {
 }
 
 #[test]
+fn a_time_in_nanoseconds_stays_in_the_metadata_and_is_no_date() {
+    let (_node, http) = alone();
+    let body =
+        r#"{"events":[{"type":"Left","data":1,"metadata":{"$time":"1767225600000000000"}}]}"#;
+    http.post("streams/ship-1", body).json(200);
+    let event = &http.get("streams/ship-1").json(200)["events"][0];
+    assert_eq!(event["time"], anabranch_server::utc::utc(event["unix_ms"].as_u64().unwrap()));
+    assert_eq!(event["metadata"]["$time"], "1767225600000000000");
+}
+
+#[test]
 fn the_cursor_of_a_query_serves_one_append() {
     let (_node, http) = alone();
     let query = json!([{ "types": ["T"], "tags": ["x"] }]);

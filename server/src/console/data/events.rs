@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use anabranch_base::utc::parse_date_ms;
 use anabranch_core::Stamp;
-use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::happened::TIME_KEY;
 use anabranch_core::residency::WITHHELD;
 use anabranch_engine::gateway::read::withheld_type;
 use anabranch_proto::convert::event_id;
@@ -141,7 +142,7 @@ pub(super) fn event(event: &RecordedEvent) -> Value {
         "payload": text,
         "bytes": event.payload.len(),
         "at": event.unix_ms,
-        "happened": event.metadata.get(TIME_KEY).and_then(|time| parse_time(time)),
+        "happened": event.metadata.get(TIME_KEY).and_then(|time| parse_date_ms(time)),
         "revision": event.revision,
         "position": event.global_position.unwrap_or(event.position),
         "concurrent": event.concurrency.as_ref().map(concurrency),
