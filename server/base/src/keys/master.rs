@@ -126,7 +126,14 @@ impl MasterSource {
 async fn parse(from: impl AsyncRead + Unpin) -> io::Result<Vec<Master>> {
     let mut bytes = Vec::new();
     from.take(TEXT_BYTES).read_to_end(&mut bytes).await?;
-    let text = crate::text::decode(&bytes)?;
+    parse_keys(&crate::text::decode(&bytes)?)
+}
+
+/// Reads the text of a file of master keys or disk keys.
+///
+/// # Errors
+/// It has no key, or something else.
+pub fn parse_keys(text: &str) -> io::Result<Vec<Master>> {
     let key = |word| Some(Master::from(<[u8; 32]>::try_from(&from_hex(word)?[..]).ok()?));
     let keys: Option<Vec<_>> = text.split_whitespace().map(key).collect();
     keys.filter(|keys| !keys.is_empty()).ok_or_else(|| io::Error::other(FORM))

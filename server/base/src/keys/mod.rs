@@ -21,7 +21,7 @@ mod table;
 mod tests;
 
 pub use lacking::Lacking;
-pub use master::{Master, MasterSource};
+pub use master::{Master, MasterSource, parse_keys};
 pub use payload::{Plain, may_be_encrypted, names_in, plain};
 pub use record::Name;
 pub use saved::{Saved, SavedError, SavedObject};

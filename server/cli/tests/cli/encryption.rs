@@ -4,15 +4,15 @@ use tempfile::tempdir;
 
 use crate::backup::renumber;
 use crate::forgetting::holds;
-use crate::lifecycle::at;
+use crate::lifecycle::{at, refused};
 use crate::region::{Region, eventually, one_region};
-use crate::{certificates, done, run, text};
+use crate::{certificates, done};
 
 const STOCK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/definitions/stock.toml");
 
 fn does_not_start(node: &Region, words: &str) {
-    let said = text(&run(["serve", "--config", &node.config()]).stderr);
-    assert!(said.contains(words), "{said}");
+    refused(node, "serve --check", words);
+    refused(node, "serve", words);
 }
 
 #[test]

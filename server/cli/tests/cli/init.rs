@@ -194,4 +194,6 @@ fn check_names_what_will_hurt_later() {
     }
     fs::remove_file(key).unwrap();
     assert!(ends(dir, check, 2).contains("disk-key-file"));
+    fs::write(dir.join("site/keys/eu/disk.key"), "garbage\n").unwrap();
+    assert!(ends(dir, "init plan.toml", 1).contains("site/keys/eu/disk.key"));
 }

@@ -81,13 +81,39 @@ impl AtRest {
         source: Option<&MasterSource>,
         seeds: Arc<dyn Seeds>,
     ) -> Result<Option<Arc<Self>>, AtRestError> {
-        let Some(source) = source else {
-            return if read(&*plain)?.is_some() { Err(AtRestError::NoKey) } else { Ok(None) };
-        };
+        let Some(source) = source else { return Self::check(&*plain, &[]).map(|()| None) };
         let disk_keys = source.read_all().await.map_err(AtRestError::Source)?;
         blocking(move || Self::open(plain, &disk_keys, seeds))
             .await
             .map(|opened| Some(opened.into()))
+    }
+
+    /// Checks that a node would start with these disk keys, or without any. The node may be running.
+    ///
+    /// # Errors
+    /// [`AtRestError`].
+    pub fn check(plain: &dyn Disk, disk_keys: &[Master]) -> Result<(), AtRestError> {
+        Self::data_keys(plain, disk_keys).map(drop)
+    }
+
+    /// Returns the data keys and the disk key that wraps them, if the folder is encrypted.
+    fn data_keys(
+        plain: &dyn Disk,
+        disk_keys: &[Master],
+    ) -> Result<Option<(Vec<Secret>, Master)>, AtRestError> {
+        let has_log = || match plain.list(Path::new("")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            names => names.map(|names| names.iter().any(|name| name.starts_with("shard-"))),
+        };
+        match read(plain)? {
+            None if !disk_keys.is_empty() && has_log()? => Err(AtRestError::NotEncrypted),
+            None => Ok(None),
+            Some(_) if disk_keys.is_empty() => Err(AtRestError::NoKey),
+            Some(wrapped) => {
+                let open = |key: &Master| Some((unwrap(&wrapped, key)?, key.clone()));
+                disk_keys.iter().find_map(open).ok_or(AtRestError::WrongKey).map(Some)
+            }
+        }
     }
 
     fn open(
@@ -95,16 +121,11 @@ impl AtRest {
         disk_keys: &[Master],
         seeds: Arc<dyn Seeds>,
     ) -> Result<Self, AtRestError> {
-        let Some(wrapped) = read(&*plain)? else {
-            if plain.list(Path::new(""))?.iter().any(|name| name.starts_with("shard-")) {
-                return Err(AtRestError::NotEncrypted);
-            }
+        let Some((data_keys, key)) = Self::data_keys(&*plain, disk_keys)? else {
             let new =
                 Self { plain, seeds, data_keys: RwLock::default(), wrapped_by: Mutex::default() };
             return Ok(new.rotate(&disk_keys[0]).map(|()| new)?);
         };
-        let opened = disk_keys.iter().find_map(|key| Some((unwrap(&wrapped, key)?, key.clone())));
-        let (data_keys, key) = opened.ok_or(AtRestError::WrongKey)?;
         // The last process may have been killed before the name of a new file was durable.
         plain.sync_dir(Path::new(""))?;
         Ok(Self { plain, seeds, data_keys: data_keys.into(), wrapped_by: Some(key).into() })

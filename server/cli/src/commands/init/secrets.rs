@@ -7,6 +7,7 @@ use anabranch_gossip::dev_ca::{self, names_host};
 use anabranch_gossip::{DevCa, TlsIdentity};
 use anabranch_server::env::{Clock, SystemClock};
 use anabranch_server::hex::to_hex;
+use anabranch_server::keys::parse_keys;
 use anyhow::{Context, Result, ensure};
 use rand::TryRngCore;
 use rand::rngs::OsRng;
@@ -65,10 +66,10 @@ impl Secrets {
         }
         let used = key_files(&region.settings, "");
         if used.contains_key("disk-key-file") {
-            files.insert("disk.key", read(&self.of(region, "disk.key"))?);
+            files.insert("disk.key", read_keys(&self.of(region, "disk.key"))?);
         }
         if used.contains_key("master-key-file") {
-            files.insert("master.key", read(&self.0.join("master.key"))?);
+            files.insert("master.key", read_keys(&self.0.join("master.key"))?);
         }
         let withdrawn = self.0.join("withdrawn.pem");
         let withdrawn = withdrawn.exists().then(|| read(&withdrawn)).transpose()?;
@@ -121,6 +122,12 @@ impl Secrets {
         println!("issued {}, for {VALID_DAYS} days", cert.display());
         Ok(())
     }
+}
+
+fn read_keys(file: &Path) -> Result<String> {
+    let text = read(file)?;
+    parse_keys(&text).with_context(|| format!("read {}", file.display()))?;
+    Ok(text)
 }
 
 fn provide_key(file: &Path, may_make: bool) -> Result<()> {

@@ -12,6 +12,7 @@ use anabranch_log::archive::was_used;
 use anabranch_server::config::{Config, ConfigError, ValidConfig};
 use anabranch_server::env::{OsSeeds, RealStorage, Seeds, Storage, raise_open_files};
 use anabranch_server::identity::{DataFolder, FolderError};
+use anabranch_server::keys::at_rest::{AtRest, AtRestError};
 use anabranch_server::keys::{KeyError, Keys, MasterSource};
 use anabranch_server::node::Certificates;
 use anyhow::Context;
@@ -54,7 +55,7 @@ pub async fn files(config: &Config, valid: &ValidConfig) -> Result<(), ConfigErr
     Ok(())
 }
 
-/// Refuses a data folder with which the node would not start: that of another node, or of another master key. Returns
+/// Refuses a data folder with which the node would not start: that of another node, or of another key. Returns
 /// warnings about what could not be compared.
 pub async fn data(config: &Config, valid: &ValidConfig) -> anyhow::Result<Vec<String>> {
     let folder = &config.data_dir;
@@ -75,6 +76,16 @@ pub async fn data(config: &Config, valid: &ValidConfig) -> anyhow::Result<Vec<St
         match Keys::check_master(&*disk, master.as_ref()) {
             Err(error @ KeyError::Disk(_)) => warnings.push(unread(error.into())),
             checked => checked.context("see docs/manage-data/crypto-shredding.md")?,
+        }
+    }
+    if config.disk_key_command.is_empty() {
+        let disk_keys = match &config.disk_key_file {
+            Some(file) => MasterSource::File(file.clone()).read_all().await?,
+            None => Vec::new(),
+        };
+        match AtRest::check(&*disk, &disk_keys) {
+            Err(error @ AtRestError::Disk(_)) => warnings.push(unread(error.into())),
+            checked => checked.context("see docs/secure/encryption-at-rest.md")?,
         }
     }
     let has_archived = |shard| was_used(&*disk, Path::new(&format!("shard-{shard}/log")));
