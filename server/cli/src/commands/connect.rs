@@ -23,6 +23,7 @@ use super::login::LoginOptions;
 
 /// Name for the region in the client library, which needs one. It appears in error messages.
 const HOME: &str = "the region that was asked";
+const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:7101";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that nodes have to name their region. A node that does not answer in time is not asked again.
@@ -38,7 +39,7 @@ pub struct Connect {
     /// Address of a node, or several separated by commas. `status` and `verify` ask all of them. The
     /// other commands need nodes of one region, and use another node if one is down
     #[arg(long, short, env = "ANABRANCH_ENDPOINT", value_name = "URL", value_delimiter = ',')]
-    #[arg(default_value = "http://127.0.0.1:7101")]
+    #[arg(default_value = DEFAULT_ENDPOINT)]
     endpoint: Vec<String>,
     #[command(flatten)]
     tls: TlsOptions,
@@ -86,6 +87,12 @@ impl Connect {
             self.check_region().await?;
         }
         self.build(Client::builder().region(HOME, self.endpoint.clone()).session(self.kept.open()?))
+    }
+
+    /// Returns true if `--endpoint` names other nodes than the environment does.
+    pub fn has_endpoint_flag(&self) -> bool {
+        let inherited = std::env::var("ANABRANCH_ENDPOINT");
+        self.endpoint.join(",") != inherited.as_deref().unwrap_or(DEFAULT_ENDPOINT)
     }
 
     /// Returns the session that `--session` names.

@@ -17,9 +17,8 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 use tonic::transport::{ClientTlsConfig, Identity};
 
-use super::Exit;
 use super::connect::{Connect, answered, channel_with, cluster_at};
-use super::status;
+use super::{Exit, WrongUsage, status};
 
 /// Show or change the voting nodes of a region
 ///
@@ -64,6 +63,9 @@ const ASK_AGAIN: Duration = Duration::from_millis(300);
 
 /// Shows the members, after a change if one was requested.
 pub async fn run(args: Args) -> Result<Exit> {
+    if let Some(config) = args.config.as_ref().filter(|_| args.connect.has_endpoint_flag()) {
+        check_same_region(config, &args.connect).await?;
+    }
     let shards = match &args.config {
         Some(config) if !args.ok_to_stop.is_empty() => {
             let region = Region::read(config)?;
@@ -77,6 +79,12 @@ pub async fn run(args: Args) -> Result<Exit> {
             newest(answers.map(|(_, answer)| answer).collect())?
         }
     };
+    if let Some(status) = shards.first().filter(|_| matches!(args.voters.len(), 1 | 2)) {
+        let region = &status.region;
+        eprintln!(
+            "warning: region {region} now has fewer than three voters, so it stops if one fails"
+        );
+    }
     for status in shards {
         let StatusResponse { node, region, nodes, .. } = &status;
         // A change may remove the leader that answers it.
@@ -99,6 +107,21 @@ pub async fn run(args: Args) -> Result<Exit> {
         }
     }
     Ok(Exit::Done)
+}
+
+/// Refuses an endpoint of another region. The configuration decides, and may come from a variable.
+async fn check_same_region(file: &Path, connect: &Connect) -> Result<()> {
+    let own = Config::read(file)?.region;
+    for (endpoint, answer) in status::ask_all(connect).await {
+        if let Some(other) = answer.iter().flatten().find(|status| status.region != own) {
+            bail!(WrongUsage(format!(
+                "{endpoint} is in region {}, but {} is a configuration of {own}; pass --config of the region that you mean",
+                other.region,
+                file.display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the answer with the most information for each shard: the leader's, or else the newest. Ignores nodes

@@ -6,7 +6,7 @@ use anabranch_local::process::Signal;
 use tempfile::tempdir;
 
 use crate::lifecycle::{at, refused, try_at};
-use crate::region::{Region, eventually, one_region};
+use crate::region::{Region, eventually, one_region, two_regions};
 use crate::{anabranch, certificates};
 
 pub fn start_all(nodes: &mut [Region]) {
@@ -59,6 +59,14 @@ fn check_refuses_a_file_that_does_not_fit_the_data_of_a_running_node() {
     let file = fs::read_to_string(node.config()).unwrap().replace("shards = 1\n", "");
     fs::write(node.config(), format!("shards = 2\n{file}")).unwrap();
     refused(&node, "serve --check", "the configuration says cluster test with 2 shards");
+}
+
+#[test]
+fn an_endpoint_of_another_region_is_refused_beside_an_inherited_configuration() {
+    let (_dir, [eu, us]) = two_regions();
+    refused(&eu, &format!("members --voters 1 --endpoint {}", us.endpoint), "is in region us");
+    at(&eu, &format!("members --voters 1 --endpoint {0},{0}", eu.endpoint));
+    at(&eu, &format!("members --config {}", us.config()));
 }
 
 #[test]
