@@ -48,6 +48,7 @@ pub fn run(Args { plan, out, kubernetes, new_ca }: Args) -> Result<Exit> {
         Ok(regions)
     });
     let regions = regions.map_err(|error| WrongUsage(format!("{}: {error:#}", plan.display())))?;
+    let is_new = !out.join("add-admin").exists();
     let secrets = Secrets::provide(&out.join("keys"), &regions)?;
     // Certificates are renewed first, because no node trusts the new CA yet.
     if new_ca {
@@ -62,7 +63,11 @@ pub fn run(Args { plan, out, kubernetes, new_ca }: Args) -> Result<Exit> {
     regions.iter().for_each(warn);
     let out = out.display();
     println!("{out}/keys has the keys; keep a copy in a safe place");
-    println!("next: {out}/install, and then {out}/add-admin NAME");
+    if is_new {
+        println!("next: {out}/install, and then {out}/add-admin NAME");
+    } else {
+        println!("next: {out}/install");
+    }
     Ok(Exit::Done)
 }
 

@@ -101,7 +101,8 @@ impl SavedKeys {
     /// Adds the keys of a node to the file. Returns the number of keys in the file.
     pub(super) async fn save(&self, data_dir: &Path) -> Result<usize> {
         let data = RealStorage.disk(data_dir);
-        let failed = || format!("save the keys of {}", data_dir.display());
+        let failed =
+            || format!("save the keys of {} to {}", data_dir.display(), self.file.display());
         match &self.store {
             Store::File { folder, name } => {
                 let _lock = folder.lock(name).with_context(|| in_use(&self.file))?;

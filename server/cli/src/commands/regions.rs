@@ -13,7 +13,7 @@ use anabranch_client::wire::{ChangeRegionRequest, RegionStatus};
 use anabranch_proto::convert::whole_status;
 use anabranch_proto::v1::ChangeRegionResponse;
 use anabranch_proto::v1::cluster_client::ClusterClient;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
@@ -219,6 +219,12 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
     let asked = Region::read(&change.reach.config)?;
     if change.dry_run {
         let before = whole_status(asked.statuses().await?);
+        let is_for_others =
+            matches!(goal, Goal::Park | Goal::Return | Goal::Seal | Goal::Renew | Goal::Leave);
+        ensure!(
+            !is_for_others || before.region != *region,
+            "{region} cannot make this change about itself; ask another member"
+        );
         let new = RegionStatus { region: region.clone(), ..Default::default() };
         let known = say::find(&before, region).or((goal == Goal::Join).then_some(&new));
         let known =

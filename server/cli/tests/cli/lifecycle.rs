@@ -94,7 +94,9 @@ async fn one_region_grows_to_two_moves_its_clients_and_leaves() {
     earn_a_voucher(&eu);
     at(&eu, "homes declare user eu --wait");
     at(&eu, "append user-1 Named --expect none");
-    refused(&eu, "regions leave eu", "cannot change its own part");
+    for command in ["regions leave eu", "regions remove eu --dry-run"] {
+        refused(&eu, command, "cannot make this change about itself");
+    }
     let mut us = guest(dir.path(), "us", ("eu", &eu));
     follow("join", &eu, &format!("NEW={}", us.gossip()));
     at(&us, "append cart-1 Added --regions 2");

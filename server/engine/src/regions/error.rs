@@ -18,7 +18,7 @@ pub enum ChangeError {
         regions: String,
     },
     /// Another region has to be asked.
-    #[error("{region} cannot change its own part; ask a region that is a member: {members}")]
+    #[error("{region} cannot make this change about itself; ask another member: {members}")]
     Own {
         /// Region that was asked, about itself.
         region: RegionName,

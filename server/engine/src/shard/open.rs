@@ -199,7 +199,7 @@ impl Shard {
             .map_err(|source| OpenError::Log { shard, source })?;
         if let Some(torn) = &opened.torn {
             let bytes = torn.bytes;
-            tracing::info!(%shard, bytes, "removed an unacknowledged end of the log, left by a crash");
+            tracing::info!(%shard, bytes, "removed an incomplete end of the log, which held no acknowledged entry");
         }
         let drive = parts.storage.drive(writer);
         drive.map_err(|source| OpenError::Writer { shard, source })?;

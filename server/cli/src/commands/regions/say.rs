@@ -42,8 +42,9 @@ pub fn said(
              When it answers again: anabranch regions resume {region}{}",
             waiting(groups)
         ),
+        Goal::Return if was_so => format!("{region} is already a member, and is not suspended"),
         Goal::Return => format!(
-            "{region} is {already}a member: events that it wrote while it was suspended come into the global \
+            "{region} is a member: events that it wrote while it was suspended come into the global \
              order now"
         ),
         Goal::Join | Goal::Renew if part == "standby" => format!(
@@ -180,6 +181,9 @@ pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal, may_los
     if matches!(goal, Goal::Seal | Goal::Leave | Goal::Renew) && is_holder(region) && !may_lose {
         text += "\nA dry run does not check the other holders or open transactions. The change itself does, and may be refused.";
     }
+    if goal == Goal::Seal && is_heard(region) {
+        text += &format!("\n{name} answers now. The change is refused as long as it does.");
+    }
     if let ([last], 1) = (&*others, left) {
         text += &format!(
             "\n{} will be the only member: if it is lost, no suspended region can be resumed, and the global \
@@ -213,13 +217,13 @@ fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal, may_lose: 
             region.receipt_events, status.position
         ),
         Goal::Seal => format!(
-            "would remove {name} for good. Its events that no other region holds are lost: {seq} are held \
-             here, and {unheard} more are known of.\n{own} would take over {homes} homes.{}",
+            "would remove {name} for good. Its events that no other region holds are lost. {seq} of its events \
+             are held here, and {unheard} more are known of.\n{own} would take over {homes} homes.{}",
             frozen(region.counters)
         ),
         Goal::Renew => format!(
             "would remove the old incarnation of {name}, and admit its new one. Events of the old incarnation \
-             that no other region holds are lost: {seq} are held here.\n{own} would take over {homes} homes, \
+             that no other region holds are lost. {seq} of its events are held here.\n{own} would take over {homes} homes, \
              and its rights to {} bounded counters.",
             region.counters
         ),
