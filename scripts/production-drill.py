@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""Installs three regions with the plan and the commands of docs/deploy/production.md. Then, under load, loses a disk, a
-quorum, a region and everything, and follows the runbooks. Fails if an event is doubled, or lost against their promise.
+"""Installs three regions with the plan and the commands of docs/deploy/production.md. Then, under load, replaces the CA,
+loses a disk, a quorum, a region and everything, and follows the runbooks. Fails if an event is doubled, or lost against
+their promise.
 
 Hosts are loopback addresses with a folder each, and buckets are folders. ssh, systemd and the commands that need root
 are stand-ins. Needs target/release/anabranch, or another one in $ANABRANCH.
@@ -87,7 +88,7 @@ class Machines:
         with open(os.open("orders", os.O_RDWR)) as orders, open(os.open("answers", os.O_RDWR), "w") as answers:
             for verb, host in map(str.split, orders):
                 self.systemctl(verb, host)
-                has_ended = verb == "is-active" and self.running[host].poll() is not None
+                has_ended = verb == "is-active" and (host not in self.running or self.running[host].poll() is not None)
                 print(int(has_ended), file=answers, flush=True)
 
     def systemctl(self, verb: str, host: str) -> None:
@@ -151,6 +152,8 @@ class Load:
                     self.acks[name] = Ack(region, regions, time.time())
                 except (OSError, http.client.HTTPException) as error:
                     self.refusals[region] = error
+                    with suppress(OSError):
+                        self.tls.load_verify_locations("site/keys/ca.pem")
                     web.close()
                     web = next(nodes)
                     time.sleep(0.2)
@@ -199,8 +202,18 @@ def install() -> None:
 Promise = Callable[[Ack], bool]
 
 
-def nothing(_: Machines) -> Promise:
-    sh("site/install eu-1 eu-2 eu-3")
+def the_ca(_: Machines) -> Promise:
+    """Replaces the CA as the manual says. First tries to leave out the installations between its steps."""
+    page = (REPOSITORY / "docs/deploy/production.md").read_text().partition("## Replace the CA")[2]
+    steps = re.findall(r"```sh\n(.*?)```", page, re.S)[:3]
+    shutil.copytree("site", "before")
+    for step in steps:
+        sh(step.replace("site/install", ""))
+    assert "do not accept its new files" in sh("! site/install eu-1 2>&1")
+    shutil.rmtree("site")
+    os.rename("before", "site")
+    for step in steps:
+        sh(step)
     return lambda _: True
 
 
@@ -212,7 +225,8 @@ def a_node_that_cannot_start(machines: Machines) -> Promise:
         assert "node 1 does not start" in sh("! site/install eu-1 eu-2 eu-3 2>&1")
     assert "nodes [1] do not serve" in sh("! site/install eu-2 2>&1")
     edit_plan(Path("plan.toml").read_text(), plan)
-    return nothing(machines)
+    sh("site/install eu-1")
+    return lambda _: True
 
 
 def a_disk(machines: Machines) -> Promise:
@@ -279,7 +293,7 @@ def drill(machines: Machines, load: Load) -> None:
     print("| lost | all nodes serve after | appends in `eu` paused | acknowledged so far | lost | doubled |")
     held = stored("eu-3")
     gone: set[str] = set()
-    for disaster in (nothing, a_node_that_cannot_start, a_disk, a_quorum, a_region, everything):
+    for disaster in (the_ca, a_node_that_cannot_start, a_disk, a_quorum, a_region, everything):
         await_backup()
         load.await_appends()
         began = time.time()

@@ -39,7 +39,14 @@ chmod -R g+rX,g-w,o= "$new" "$etc"
 
 served=false
 if "$etc/run" health >/dev/null 2>&1; then served=true; fi
-if $served && [ -z "${1:-}" ]; then
+# A node that serves no clients may still be part of the majority, as long as its region has a leader.
+may_vote() {
+    $served || { systemctl is-active --quiet anabranch && "$new/run" members >/dev/null 2>&1; }
+}
+if [ -z "${1:-}" ] && may_vote; then
+    if ! "$new/run" members >/dev/null && "$etc/run" members >/dev/null 2>&1; then
+        refuse "node @NODE@ was not changed, because the running nodes do not accept its new files; to change the CA, install each step of docs/deploy/production.md#replace-the-ca"
+    fi
     "$new/run" members --ok-to-stop @NODE@ --within 20 >/dev/null ||
         refuse "node @NODE@ was not changed; install or repair the other nodes first, or accept an outage with --force"
 fi
