@@ -12,6 +12,8 @@ mod error;
 mod inherited;
 mod recover;
 mod restore;
+mod salvage;
+mod stopped;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -41,6 +43,7 @@ pub use error::StartError;
 pub use inherited::{INHERITED_OPEN, looks_inherited};
 pub use recover::{LogEnd, RecoverError, Survivor};
 pub use restore::{Copied, Filled, Restore, RestoreError, Scope};
+pub use salvage::Salvager;
 
 use crate::api::{self, Api};
 use crate::config::ValidConfig;

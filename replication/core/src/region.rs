@@ -37,6 +37,7 @@ mod requests;
 mod residency;
 mod restore;
 mod signatures;
+mod skim;
 mod streams;
 mod upgrade;
 mod versions;

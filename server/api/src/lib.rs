@@ -38,6 +38,7 @@ mod refusal;
 mod residency;
 mod retention;
 mod rules;
+mod salvage;
 mod savepoints;
 mod scope;
 mod serve;
@@ -58,6 +59,7 @@ pub use groups::is_repeat;
 pub use guarded::Guarded;
 pub use metered::leaving;
 pub use refusal::of_read;
+pub use salvage::{Salvaged, salvage};
 pub use serve::serve;
 pub use translated::Services;
 

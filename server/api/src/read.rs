@@ -12,7 +12,7 @@ use anabranch_core::limits::{
 use anabranch_core::query::{Item, Query, Within};
 use anabranch_core::{Context, Cursor, ReadOrder, SessionToken};
 use anabranch_engine::gateway::read::{NotRead, Plain, Reading, covering, reveal};
-use anabranch_engine::gateway::validate::{HOLDERS_KEY, check_name, check_query};
+use anabranch_engine::gateway::validate::{check_name, check_query};
 use anabranch_engine::gateway::{Failed, Pass, Shards, wire};
 use anabranch_engine::shard::Shard;
 use anabranch_log::store::PlacedEvent;
@@ -34,7 +34,7 @@ use tonic::Status;
 use super::Api;
 use super::concurrency::Annotating;
 use super::refusal::of_read;
-use super::sources::sources;
+use super::sources::{add_source, sources};
 use super::withheld::until_sealed;
 
 /// Frames on their way to a caller.
@@ -354,11 +354,8 @@ pub(super) async fn answer(
         for (event, concurrency) in batch.events.iter_mut().zip(concurrency) {
             event.concurrency = concurrency;
         }
-        for (event, (source, holders)) in batch.events.iter_mut().zip(sources) {
-            event.source = Some(source);
-            event
-                .metadata
-                .extend(holders.map(|holders| (HOLDERS_KEY.to_owned(), holders.to_string())));
+        for (event, source) in batch.events.iter_mut().zip(sources) {
+            add_source(event, source);
         }
     }
     Ok(response)
@@ -397,7 +394,7 @@ fn run(run: &Run) -> v1::read_response::Run {
     }
 }
 
-fn recorded(delivered: &Delivered) -> v1::RecordedEvent {
+pub(super) fn recorded(delivered: &Delivered) -> v1::RecordedEvent {
     let event = &delivered.event;
     let place = delivered.global_position.map_or(Place::Regional(event.position), Place::Global);
     recorded_event(event.origin(), event.stamp(), &event.event, event.revision, place)

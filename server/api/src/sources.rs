@@ -4,6 +4,7 @@ use anabranch_core::Dot;
 use anabranch_core::aggregate::identity;
 use anabranch_core::atlas::members::Places;
 use anabranch_core::residency::Holders;
+use anabranch_engine::gateway::validate::HOLDERS_KEY;
 use anabranch_proto::v1;
 use anabranch_views::read::Delivered;
 
@@ -42,4 +43,13 @@ pub(super) fn sources(
         }
     }
     sources
+}
+
+/// Puts one result of [`sources`] into the message of its event.
+pub(super) fn add_source(
+    event: &mut v1::RecordedEvent,
+    (source, holders): (v1::Source, Option<Holders>),
+) {
+    event.source = Some(source);
+    event.metadata.extend(holders.map(|holders| (HOLDERS_KEY.to_owned(), holders.to_string())));
 }

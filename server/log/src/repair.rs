@@ -39,10 +39,10 @@ enum Owner {
 
 /// The whole frames of a file.
 #[derive(Default)]
-struct Remains {
-    records: BTreeMap<u64, Record>,
+pub(crate) struct Remains {
+    pub records: BTreeMap<u64, Record>,
     /// End of the log according to the last mark.
-    marked_end: u64,
+    pub marked_end: u64,
 }
 
 impl Repair {
@@ -77,7 +77,7 @@ impl Repair {
         let next = firsts(&*disk, dir)?.into_iter().find(|next| *next > first);
         let file = open(&*disk, dir, first)?.ok_or(io::ErrorKind::NotFound)?;
         let header = segment::read_header(&*file).ok().flatten();
-        let id = header.unwrap_or(SegmentId { log: log_id, first, first_term: first_term(&*file) });
+        let id = SegmentId::of_damaged(&*file, log_id, first);
         let Remains { records, marked_end } = Remains::of(file, id);
         let end = match next {
             Some(next) => next,
@@ -188,23 +188,21 @@ impl Repair {
     }
 }
 
-fn firsts(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u64>> {
+/// Returns the first record of each segment in a folder, in order.
+pub(crate) fn firsts(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u64>> {
     Ok(disk.list(dir)?.iter().filter_map(|name| segment::first_of_name(name)).collect())
 }
 
 /// Returns `None` if the file is gone, or the disk does not give it.
-fn open(disk: &dyn Disk, dir: &Path, first: u64) -> io::Result<Option<Arc<dyn DiskFile>>> {
+pub(crate) fn open(
+    disk: &dyn Disk,
+    dir: &Path,
+    first: u64,
+) -> io::Result<Option<Arc<dyn DiskFile>>> {
     match disk.open(&segment::path(dir, first), OpenMode::Read) {
         Err(error) if is_out_of_files(&error) => Err(error),
         opened => Ok(opened.ok()),
     }
-}
-
-/// Returns the term in the first frame, unchecked. With a wrong one, no checksum of the segment fits.
-fn first_term(file: &dyn DiskFile) -> u64 {
-    let mut bytes = [0; 8];
-    let read = file.read_exact_at(HEADER_BYTES + record::TERM_AT as u64, &mut bytes);
-    read.map_or(0, |()| u64::from_le_bytes(bytes))
 }
 
 fn replace_file(disk: &dyn Disk, dir: &Path, id: SegmentId, records: &[Record]) -> io::Result<()> {
@@ -223,7 +221,7 @@ fn replace_file(disk: &dyn Disk, dir: &Path, id: SegmentId, records: &[Record]) 
 }
 
 impl Remains {
-    fn of(file: Arc<dyn DiskFile>, id: SegmentId) -> Self {
+    pub fn of(file: Arc<dyn DiskFile>, id: SegmentId) -> Self {
         let len = file.len().unwrap_or(0);
         match Trailer::read(&*file, id, len) {
             Ok(Some(trailer)) => Blocks::open(file, id, trailer, len)

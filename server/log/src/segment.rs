@@ -11,6 +11,8 @@ use crate::record::{self, Frame, MARK_BYTES, NoFrame, Record, RecordId};
 const MAGIC: &[u8; 8] = b"ANABSEG\x01";
 /// Size of the header in bytes. The first frame follows.
 pub(crate) const HEADER_BYTES: u64 = 8 + 16 + 8 + 8 + 4;
+/// Place of the term in the header.
+const TERM_AT: usize = 8 + 16 + 8;
 /// Bytes that a scan reads at once.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
@@ -40,6 +42,24 @@ impl SegmentId {
         let crc = crc32c::crc32c(&out);
         out.extend_from_slice(&crc.to_le_bytes());
         out
+    }
+
+    /// Returns the identity of a file whose header may be damaged. Only the term has to come from the file. If that is
+    /// wrong, no checksum of the segment fits.
+    pub(crate) fn of_damaged(file: &dyn DiskFile, log: [u8; 16], first: u64) -> Self {
+        let mut bytes = [0; HEADER_BYTES as usize + record::TERM_AT + 8];
+        let len = file.len().map_or(0, |len| bytes.len().min(len as usize));
+        let _ = file.read_exact_at(0, &mut bytes[..len]);
+        let (header, frame) = bytes.split_at(HEADER_BYTES as usize);
+        let with_term = |mut bytes: &[u8]| Self { log, first, first_term: bytes.get_u64_le() };
+        let of_header = with_term(&header[TERM_AT..]);
+        let has_whole_term = of_header.header()[TERM_AT..] == header[TERM_AT..];
+        // A compressed segment has no frame here.
+        if has_whole_term || !record::may_be_record(frame, &(first..first + 1)) {
+            of_header
+        } else {
+            with_term(&frame[record::TERM_AT..])
+        }
     }
 
     /// Reads a header. Returns `None` if the bytes are not a whole one.

@@ -7,19 +7,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anabranch_core::{Format, ShardId};
-use anabranch_log::derived::FileCheckpoints;
-use anabranch_log::derived::states::MemoryStates;
-use anabranch_log::disk::Disk;
 use anabranch_log::store::{Snapshot, StoreError};
 use anabranch_log::{Log, RecordId};
 
-use super::{
-    Environment, RestoreError, Scope, StartError, open_archive, open_folder, shard_config,
-};
+use super::stopped::Stopped;
+use super::{Environment, RestoreError, Scope, StartError, shard_config};
 use crate::config::ValidConfig;
-use crate::env::{CHECKPOINTS, Seeds};
-use crate::identity::DataFolder;
-use crate::keys::at_rest::AtRest;
+use crate::env::Seeds;
 use crate::raft::restore::{cancel_debt, commit_through, committed_index, purge_through};
 use crate::shard::{Incomplete, withheld_on_disk};
 
@@ -63,9 +57,8 @@ pub struct LogEnd {
 pub struct Survivor {
     config: ValidConfig,
     seeds: Arc<dyn Seeds>,
-    disk: Arc<dyn Disk>,
     logs: Vec<(Log, LogEnd)>,
-    _folder: Arc<DataFolder>,
+    stopped: Stopped,
 }
 
 impl Survivor {
@@ -78,23 +71,20 @@ impl Survivor {
         environment: &Environment,
     ) -> Result<Self, RecoverError> {
         let Environment { storage, seeds, .. } = environment;
-        let folder = open_folder(&config, environment).await?;
-        let plain = storage.disk(&config.data_dir);
-        let at_rest = AtRest::of_node(plain.clone(), config.disk_key.as_ref(), seeds.clone()).await;
-        let disk = at_rest.map_err(StartError::from)?.map_or(plain, |at_rest| at_rest.disk());
-        let archive = open_archive(&config, &**storage)?;
+        let stopped = Stopped::open(&config, environment).await?;
+        let Stopped { folder, disk, archive } = &stopped;
         let mut logs = Vec::new();
         for shard in (0..config.shards).map(ShardId) {
             let no_log = || RecoverError::NoLog { path: config.data_dir.clone(), shard };
             folder.incarnation(shard).map_err(StartError::from)?.ok_or_else(no_log)?;
             let mut options = shard_config(&config, shard);
-            options.log.archive.clone_from(&archive);
-            let snapshot = Snapshot::find(&*disk, &options.dir, options.log.log_id)?;
+            options.log.archive.clone_from(archive);
+            let snapshot = Snapshot::find(&**disk, &options.dir, options.log.log_id)?;
             let (log, writer, _) = Log::open(disk.clone(), &options.dir.join("log"), options.log)?;
             storage.drive(writer).map_err(RestoreError::from)?;
             log.refuse_when_full();
             if let Some(snapshot) = &snapshot {
-                snapshot.base(&*disk)?;
+                snapshot.base(&**disk)?;
                 // A crash may have left the older log. The next start notes the snapshot's format.
                 purge_through(&log, snapshot.last, Format::BASE)
                     .await
@@ -104,7 +94,7 @@ impl Survivor {
             let unconfirmed = last.index.saturating_sub(committed_index(&log));
             logs.push((log, LogEnd { last, unconfirmed }));
         }
-        Ok(Self { config, seeds: seeds.clone(), disk, logs, _folder: folder })
+        Ok(Self { config, seeds: seeds.clone(), logs, stopped })
     }
 
     /// Returns the end of each shard's log.
@@ -117,13 +107,12 @@ impl Survivor {
     /// # Errors
     /// A snapshot or a log cannot be read.
     pub fn withheld(&self) -> anyhow::Result<Incomplete> {
-        let unused = Arc::new(MemoryStates::default());
-        let checkpoints = FileCheckpoints::new(Arc::clone(&self.disk), CHECKPOINTS, unused);
+        let checkpoints = self.stopped.checkpoints();
         let mut all = Incomplete::new();
         for (shard, (log, _)) in (0..).map(ShardId).zip(&self.logs) {
             let options = shard_config(&self.config, shard);
-            let snapshot = Snapshot::find(&*self.disk, &options.dir, options.log.log_id)?;
-            let base = snapshot.map(|snapshot| snapshot.base(&*self.disk)).transpose()?;
+            let snapshot = Snapshot::find(&*self.stopped.disk, &options.dir, options.log.log_id)?;
+            let base = snapshot.map(|snapshot| snapshot.base(&*self.stopped.disk)).transpose()?;
             all.extend(withheld_on_disk(self.config.region(), shard, log, base, &checkpoints)?);
         }
         Ok(all)

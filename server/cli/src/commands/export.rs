@@ -26,6 +26,7 @@ use super::kafka::partitions::Partitions;
 use super::kurrentdb::Pins;
 use super::print::clean;
 use super::times::Bounds;
+pub(super) use rules::Seen;
 
 /// Number of events between two updates of the progress.
 const SHOW_EVERY: u64 = 1_000;
@@ -119,7 +120,7 @@ async fn export(
     let mut partitions = Partitions::default();
     let progress = Progress::new("exporting", status.position);
     let mut from = args.bounds.place().unwrap_or(From::Start);
-    let mut seen = rules::Seen::default();
+    let mut seen = Seen::default();
     let mut count = 0;
     let mut withheld = BTreeMap::new();
     let mut has_sources = true;
@@ -186,7 +187,7 @@ async fn export(
 }
 
 /// Names the events that were left out, by category and holders. Returns their number.
-fn name_withheld(withheld: &BTreeMap<(String, String), u64>, seen: &rules::Seen) -> u64 {
+pub(super) fn name_withheld(withheld: &BTreeMap<(String, String), u64>, seen: &Seen) -> u64 {
     for ((name, holders), count) in withheld.iter().filter(|((name, _), _)| !name.starts_with('$'))
     {
         let shown = clean(name);
@@ -249,7 +250,7 @@ fn taken(result: Result<(), HistoryError>) -> Result<bool> {
 
 /// Converts an event to an entry. An event that was imported keeps the time and region of its first
 /// import.
-fn entry(event: Event) -> Entry {
+pub(super) fn entry(event: Event) -> Entry {
     let (unix_ms, region) = old_import::happened(&event)
         .unwrap_or_else(|| (event.happened_ms(), event.dot.origin.region.to_string()));
     let id = Some(event.id());

@@ -36,6 +36,7 @@ mod regions;
 mod residency;
 mod restore;
 mod retention;
+mod salvage;
 mod schemas;
 mod serve;
 mod status;
@@ -124,6 +125,7 @@ enum Command {
     Archive(archive::Command),
     Restore(restore::Args),
     Recover(recover::Args),
+    Salvage(salvage::Args),
     Members(members::Args),
     #[command(subcommand)]
     Upgrade(upgrade::Command),
@@ -239,6 +241,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Archive(command) => archive::run(command).await,
         Command::Restore(args) => restore::run(args).await,
         Command::Recover(args) => recover::run(args).await,
+        Command::Salvage(args) => salvage::run(args).await,
         Command::Members(args) => members::run(args).await,
         Command::Upgrade(command) => upgrade::run(command).await,
         Command::Regions(command) => regions::run(command).await,

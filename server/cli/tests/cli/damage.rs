@@ -37,7 +37,7 @@ async fn write(node: &Region, words: &[&str]) {
 }
 
 /// Returns the first segment with a text, and the place of that.
-fn find(node: &Region, text: &str) -> Option<(PathBuf, u64)> {
+pub fn find(node: &Region, text: &str) -> Option<(PathBuf, u64)> {
     let files = fs::read_dir(node.data().join("shard-0/log")).unwrap();
     let mut files = Vec::from_iter(files.map(|file| file.unwrap().path()));
     files.sort();
@@ -50,7 +50,7 @@ fn find(node: &Region, text: &str) -> Option<(PathBuf, u64)> {
     )
 }
 
-fn flip(file: &Path, at: u64) {
+pub fn flip(file: &Path, at: u64) {
     let file = File::options().read(true).write(true).open(file).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();

@@ -39,6 +39,7 @@ mod residency_moves;
 mod residency_rules;
 mod routing;
 mod rules;
+mod salvage;
 mod schemas;
 mod session;
 mod shards;

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use super::adopt::Adoption;
 use super::order::{decode_marks, encode_marks};
 use super::state::ShardState;
-use super::{ShardConfig, ShardParts};
+use super::{Base, ShardConfig, ShardParts};
 pub(super) use bases::{Pinned, forget_derived, renew_states};
 use heads::Heads;
 pub use missing::withheld_on_disk;
@@ -308,6 +308,26 @@ pub(super) fn load(
             None
         }
     }
+}
+
+/// Returns the newest state that a stopped node has saved before entry `end`, without the heads on its disk, and the last
+/// entry in it. `base` is that of its snapshot.
+///
+/// # Errors
+/// The base cannot be decoded.
+pub fn saved_state(
+    shard: ShardId,
+    base: Option<Bytes>,
+    checkpoints: &dyn Checkpoints,
+    end: u64,
+) -> Result<(Region, Option<u64>), DecodeError> {
+    let base = base.map(Base::decode_pinned).transpose()?.map(|(base, _)| base);
+    let usable = base.as_ref().map_or(0, |base| base.entry + 1)..end;
+    Ok(match (load(shard, checkpoints, usable), base) {
+        (Some(loaded), _) => (loaded.region, Some(loaded.resume.index)),
+        (None, Some(base)) => (Region::decode_checkpoint(base.region)?, Some(base.entry)),
+        (None, None) => (Region::new(), None),
+    })
 }
 
 fn name_of(shard: ShardId) -> String {

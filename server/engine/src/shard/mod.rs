@@ -58,7 +58,7 @@ pub use fitness::Forgetful;
 pub(crate) use forks::compare_with;
 pub use forks::{COMPARE_HEADS, Fork, Heads};
 pub(crate) use founders::{ask_founders, founders_as_answer};
-pub use machine::withheld_on_disk;
+pub use machine::{saved_state, withheld_on_disk};
 pub use memory::ShardMemory;
 pub use open::{OpenError, ShardConfig, ShardParts};
 pub use payloads::{Incomplete, named_categories};

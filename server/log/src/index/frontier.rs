@@ -29,6 +29,9 @@ pub struct Head {
     pub chain: Chain,
 }
 
+/// Stands for the chain hash of a bundle that is lost.
+const LOST: Chain = Chain([0xff; 16]);
+
 impl Head {
     const START: Self = Self { next: Seq(1), chain: Chain::START };
 
@@ -113,6 +116,36 @@ impl Frontier {
                 }
                 continues
             })
+    }
+
+    /// Moves past the events that a command follows, if it can follow lost ones. Their number is the lead of the position
+    /// over the events of all origins.
+    pub(crate) fn assume_lost_before(&mut self, command: &Command) {
+        let mut lost = self.next_position - self.held().events();
+        let mut own: Vec<&Origin> = Vec::new();
+        let mut assume = |origin: &Origin, head: Head| {
+            let known = self.head(origin);
+            let more = head.next.0.saturating_sub(known.next.0);
+            if (more > 0 && more <= lost) || (head.next == known.next && known.chain == LOST) {
+                lost -= more;
+                self.place_head(origin, head);
+            }
+        };
+        let bundles = || command.bundles().iter().map(|placed| &placed.bundle);
+        for bundle in bundles() {
+            if !own.contains(&bundle.origin()) {
+                own.push(bundle.origin());
+                assume(bundle.origin(), Head { next: bundle.first(), chain: bundle.header().prev });
+            }
+        }
+        let digests =
+            if let Command::Import { digests, .. } = command { &digests[..] } else { &[] };
+        let named = bundles().flat_map(|bundle| bundle.header().context.iter());
+        for (origin, seq) in named.chain(digests.iter().map(|it| (&it.origin, it.seq()))) {
+            if !own.contains(&origin) {
+                assume(origin, Head { next: seq.next(), chain: LOST });
+            }
+        }
     }
 
     /// Checks that each bundle continues its origin, and that all events in its context are held by then.

@@ -21,6 +21,7 @@ mod parts;
 #[cfg(test)]
 mod recorded;
 mod recovery;
+mod salvage;
 mod scrub;
 mod slice;
 mod snapshot;
@@ -50,6 +51,7 @@ pub use generation::{PreparedSnapshot, SnapshotWriter};
 pub use moving::{Moved, Mover};
 pub use parts::StoreIndex;
 pub use recovery::Recovery;
+pub use salvage::{Losses, Salvage};
 pub use scrub::{ScrubError, Scrubber};
 pub use slice::{BundleRef, BundleSlice, PlacedEvent};
 pub use snapshot::{Snapshot, entry_rank};

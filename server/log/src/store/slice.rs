@@ -83,7 +83,8 @@ impl BundleRef {
 }
 
 impl BundleSlice {
-    pub(super) fn whole(source: BundleRef) -> Self {
+    /// Returns all events of a bundle.
+    pub fn whole(source: BundleRef) -> Self {
         let range = 0..source.bundle().header().events as usize;
         Self { source, range }
     }

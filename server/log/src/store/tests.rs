@@ -1,5 +1,6 @@
 mod excerpts;
 mod gaps;
+mod salvage;
 mod search;
 
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use anabranch_core::event::category;
 use anabranch_core::prepared::{self, STAGED_PREFIX, is_copy};
-use anabranch_core::{Bundle, Context, EventRef, Origin, Seq, rights};
+use anabranch_core::{Bundle, Context, EventRef, EventView, Origin, Region, Seq, rights};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, entry_rank};
 use memchr::memmem;
@@ -27,27 +27,52 @@ pub fn is_deleted_in(view: &impl View, bundle: &Bundle, event: &EventRef<'_>) ->
 /// Does the same as [`is_deleted`], for an event that is not a stub.
 pub fn is_cut(view: &impl View, origin: &Origin, seq: Seq, stream: &str, kind: &str) -> bool {
     view.region(|region| {
-        let deleted = region.retention().deleted();
-        !deleted.is_empty()
-            && deleted.has(stream, origin, seq)
-            && !(kind == rights::EVENT_TYPE && region.has_aggregates(category(stream)))
+        is_in_cut(region, origin, seq, stream)
+            && !is_counted(stream, kind, |of| region.has_aggregates(of))
     })
+}
+
+fn is_in_cut(region: &Region, origin: &Origin, seq: Seq, stream: &str) -> bool {
+    let deleted = region.retention().deleted();
+    !deleted.is_empty() && deleted.has(stream, origin, seq)
+}
+
+fn is_counted(stream: &str, kind: &str, has_aggregates: impl FnOnce(&str) -> bool) -> bool {
+    kind == rights::EVENT_TYPE && has_aggregates(category(stream))
+}
+
+/// Returns an event as a read shows it, or `None` if it is deleted. The state needs no heads of streams.
+pub fn unless_deleted(
+    region: &Region,
+    has_aggregates: impl FnOnce(&str) -> bool,
+    mut one: PlacedEvent,
+) -> Option<PlacedEvent> {
+    let EventView { stream, kind, seq, .. } = &one.event;
+    let is_cut = is_in_cut(region, one.origin(), *seq, stream);
+    if (one.event.is_stub() && !is_copy(stream, kind))
+        || (is_cut && !is_counted(stream, kind, has_aggregates))
+    {
+        return None;
+    }
+    if is_copy(stream, kind) && is_spent(region, &one) {
+        one.event = one.event.without_payload();
+    }
+    Some(one)
 }
 
 /// Removes the payload of a prepare or a staged batch whose transaction is over.
 #[inline]
 pub(super) fn without_spent_payload(view: &impl View, mut one: PlacedEvent) -> PlacedEvent {
-    let event = &one.event;
-    let is_spent = || {
-        view.region(|region| {
-            let copies = region.retention().deleted().copies();
-            copies.is_spent(&event.stream, &event.kind, one.origin(), event.seq)
-        })
-    };
-    if is_copy(&event.stream, &event.kind) && (event.is_stub() || is_spent()) {
-        one.event = event.without_payload();
+    if is_copy(&one.event.stream, &one.event.kind) && view.region(|region| is_spent(region, &one)) {
+        one.event = one.event.without_payload();
     }
     one
+}
+
+fn is_spent(region: &Region, one: &PlacedEvent) -> bool {
+    let EventView { stream, kind, seq, .. } = &one.event;
+    one.event.is_stub()
+        || region.retention().deleted().copies().is_spent(stream, kind, one.origin(), *seq)
 }
 
 /// Returns true if any event of the bundle is deleted, or is a spent copy.

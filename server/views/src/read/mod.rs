@@ -59,7 +59,7 @@ pub use stream::revisions;
 pub use abroad::cut_abroad;
 pub(crate) use bells::Bells;
 pub use cuts::{cut_within, position_covered};
-pub use deleted::{is_cut, is_deleted, is_deleted_in};
+pub use deleted::{is_cut, is_deleted, is_deleted_in, unless_deleted};
 pub use error::ReadError;
 pub use filter::{Filter, NameTest};
 pub use given::covering;

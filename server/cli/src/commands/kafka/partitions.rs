@@ -9,8 +9,8 @@ use anabranch_client::{Client, ReadError};
 use anabranch_core::event::category;
 use anabranch_core::kafka::kind::is_topic_stream;
 use anabranch_core::kafka::{PARTITIONS_MAX, has_topic, partition_added, topic_stream};
-use anabranch_core::retention;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_core::{RegionName, retention};
 use anyhow::{Context, Result, ensure};
 
 use crate::history::Entry;
@@ -38,16 +38,34 @@ impl Partitions {
         for (name, unix_ms) in self.0 {
             let Some(homed) = client.classes().get(&name).await? else { continue };
             let partitions = length(client, &topic_stream(&name)).await?;
-            lines.extend((partitions > 0).then(|| Entry {
-                region: homed.home.region.to_string(),
-                unix_ms,
-                stream: format!("{PREFIX}{name}"),
-                kind: "Partitions".to_owned(),
-                payload: partitions.to_string().into(),
-                ..Entry::default()
-            }));
+            lines.extend(
+                (partitions > 0).then(|| line(&name, unix_ms, &homed.home.region, partitions)),
+            );
         }
         Ok(lines)
+    }
+
+    /// Does the same as [`lines`](Self::lines), with the home and the number of partitions of each topic.
+    pub fn lines_of(
+        self,
+        topics: &BTreeMap<String, (RegionName, u64)>,
+    ) -> impl Iterator<Item = Entry> {
+        self.0.into_iter().filter_map(|(name, unix_ms)| {
+            topics
+                .get(&name)
+                .map(|(home, partitions)| line(&name, unix_ms, home.as_str(), *partitions))
+        })
+    }
+}
+
+fn line(name: &str, unix_ms: u64, home: &str, partitions: u64) -> Entry {
+    Entry {
+        region: home.to_owned(),
+        unix_ms,
+        stream: format!("{PREFIX}{name}"),
+        kind: "Partitions".to_owned(),
+        payload: partitions.to_string().into(),
+        ..Entry::default()
     }
 }
 

@@ -1,14 +1,13 @@
 //! Saves the list of missing payloads with each checkpoint and base. A log without residency rules has no such file.
 
 use anabranch_core::event::category;
-use anabranch_core::{Command, Region, RegionName, ShardId};
+use anabranch_core::{Command, RegionName, ShardId};
 use anabranch_log::derived::{CheckpointError, Checkpoints};
 use anabranch_log::store::StoreError;
 use anabranch_log::{Log, RecordKind};
 use bytes::Bytes;
 
-use super::{Checkpointer, load};
-use crate::shard::Base;
+use super::{Checkpointer, saved_state};
 use crate::shard::payloads::{Incomplete, Missing};
 
 /// Bytes of commands that are searched at a time.
@@ -88,17 +87,8 @@ pub fn withheld_on_disk(
     base: Option<Bytes>,
     checkpoints: &dyn Checkpoints,
 ) -> anyhow::Result<Incomplete> {
-    let base = base.map(Base::decode_pinned).transpose()?.map(|(base, _)| base);
-    let mut entries =
-        base.as_ref().map_or(log.range().start, |base| base.entry + 1)..log.range().end;
-    let region = match (load(shard, checkpoints, entries.clone()), base) {
-        (Some(loaded), _) => {
-            entries.start = loaded.resume.index + 1;
-            loaded.region
-        }
-        (None, Some(base)) => Region::decode_checkpoint(base.region)?,
-        (None, None) => Region::new(),
-    };
+    let (region, applied) = saved_state(shard, base, checkpoints, log.range().end)?;
+    let mut entries = applied.map_or(log.range().start, |entry| entry + 1)..log.range().end;
     let saved = saved(shard, checkpoints, entries.start.saturating_sub(1));
     let rules = region.residency().ever();
     let mut withheld: Incomplete = rules
