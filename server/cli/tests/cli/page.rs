@@ -53,7 +53,7 @@ pub fn run_block(block: &str, exports: &str) -> usize {
 }
 
 /// Returns true if `told` matches `shown`, where a `…` stands for any text.
-fn fits(told: &str, shown: &str) -> bool {
+pub fn fits(told: &str, shown: &str) -> bool {
     let mut parts = shown.trim().split('…');
     let first = parts.next().unwrap_or_default();
     let Some(mut rest) = told.trim().strip_prefix(first) else { return false };

@@ -8,6 +8,7 @@ use anabranch_client::event;
 use crate::damage::{find, flip};
 use crate::groups::client;
 use crate::lifecycle::{agree, at, refused, try_at};
+use crate::page::{blocks, fits, run_block};
 use crate::region::{Region, eventually, one_region, regions_down, two_regions_down};
 use crate::{run, text};
 
@@ -113,13 +114,15 @@ async fn a_node_that_does_not_start_gives_all_other_events_and_no_deleted_one() 
     fs::remove_dir_all(node.data().join("shard-0/index")).ok();
     refused(&node, "serve", "is damaged");
 
-    let file = dir.path().join("saved.ndjson.zst").display().to_string();
-    let said = try_at(&node, &format!("salvage {file}")).unwrap_err();
-    assert!(said.contains("00000000000000000001.seg: 2 records are damaged"), "{said}");
-    assert!(said.contains("lacks up to 2 events"), "{said}");
+    let [salvage, import] = &blocks("docs/runbooks/damaged-record.md")[..] else { panic!() };
+    let file = dir.path().join("saved").display().to_string();
+    let (command, shown) = salvage.strip_prefix("$ anabranch ").unwrap().split_once('\n').unwrap();
+    let said = try_at(&node, &command.replace("saved", &file)).unwrap_err();
+    assert!(fits(&said, shown), "{said}");
     fs::rename(node.data(), dir.path().join("damaged")).unwrap();
     node.start();
-    at(&node, &format!("import {file}"));
+    let exports = format!("export ANABRANCH_ENDPOINT={}", node.endpoint);
+    run_block(&import.replace("saved", &file), &exports);
     let events = at(&node, "read --all");
     assert!(events.contains("first.payload") && events.contains("last-1@1"), "{events}");
     assert!(!events.contains("secret") && !events.contains("rotten"), "{events}");
