@@ -72,7 +72,7 @@ fn a_folder_with_plain_events_is_refused_and_a_check_shows_no_key() {
     assert!(holds(&node.data(), b"Probed"));
     let key = "ab".repeat(32);
     node.configure(&format!("disk-key-command = [\"echo\", \"{key}\"]"));
-    does_not_start(&node, "only a new node can begin to encrypt");
+    refused(&node, "serve", "only a new node can begin to encrypt");
     let checked = done(["serve", "--check", "--config", &node.config()]);
     assert!(checked.contains("echo") && !checked.contains(&key), "{checked}");
 }
