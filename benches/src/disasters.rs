@@ -123,7 +123,7 @@ async fn await_link(nodes: &Processes, link: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Damages the log of a follower. The node must notice that when it starts, and is then replaced.
+/// Damages the log of a follower. The node starts only once it has repaired that from the others.
 async fn corrupt_record(target: &mut Target) -> anyhow::Result<()> {
     let leader = target.client(EU)?.status().await?.leader as usize;
     let place = Place { region: EU, node: leader % NODES };
@@ -133,12 +133,9 @@ async fn corrupt_record(target: &mut Target) -> anyhow::Result<()> {
         let folder = nodes.data(place)?.join("shard-0/log");
         spawn_blocking(move || flip_bit(&folder)).await??;
         nodes.start_again(place)?;
-        let log = nodes.ended(place).await?;
-        ensure!(log.contains("is damaged"), "the node does not name the damage: {log}");
-        replace(nodes, place).await?;
         until(nodes, &[place], "all events", |status| status.global_position >= before).await
     };
-    watch("a record is corrupt: its node is replaced", target.processes()?, corrupt).await?.none()
+    watch("a record is corrupt: its node repairs it", target.processes()?, corrupt).await?.none()
 }
 
 /// Flips a bit in the writer's first event in the newest segment. A node checks that segment when it starts.
@@ -150,20 +147,6 @@ fn flip_bit(log: &Path) -> anyhow::Result<()> {
     let at = bytes.windows(KIND.len()).position(|it| it == KIND.as_bytes());
     bytes[at.context("the newest segment has no event of the writer")?] ^= 1;
     Ok(fs::write(newest, bytes)?)
-}
-
-/// Puts a new node in the place of one that has ended, as docs/runbooks/lost-disk.md describes.
-async fn replace(nodes: &mut Processes, place: Place) -> anyhow::Result<()> {
-    let old = place.node + 1;
-    let new = NODES + 1;
-    let data = nodes.data(place)?;
-    fs::rename(data, data.with_extension("damaged"))?;
-    nodes.reconfigure(place.region, &format!("id = {old}"), &format!("id = {new}"))?;
-    let joins = format!("node = {new}\njoin = true");
-    nodes.reconfigure(place.region, &format!("node = {old}"), &joins)?;
-    nodes.start_again(place)?;
-    let voters: Vec<_> = (1..=new).filter(|id| *id != old).map(|id| id.to_string()).collect();
-    repeat(nodes, place, &["members", "--voters", &voters.join(",")]).await
 }
 
 async fn lose_regions(nodes: &mut Processes) -> anyhow::Result<()> {

@@ -204,19 +204,6 @@ impl Processes {
         Ok(())
     }
 
-    /// Waits until a node ends by itself, and returns its log.
-    ///
-    /// # Errors
-    /// There is no such node, or its log cannot be read.
-    pub async fn ended(&mut self, place: Place) -> anyhow::Result<String> {
-        let at = self.at(place)?;
-        if let Some(process) = &mut self.nodes[at].process {
-            process.ended().await?;
-        }
-        self.nodes[at].process = None;
-        Ok(fs::read_to_string(self.nodes[at].data.with_extension("log"))?)
-    }
-
     /// Returns the places of a region's nodes.
     pub fn places(&self, region: usize) -> Vec<Place> {
         (0..self.endpoints[region].nodes.len()).map(|node| Place { region, node }).collect()
