@@ -133,7 +133,10 @@ async fn corrupt_record(target: &mut Target) -> anyhow::Result<()> {
         let folder = nodes.data(place)?.join("shard-0/log");
         spawn_blocking(move || flip_bit(&folder)).await??;
         nodes.start_again(place)?;
-        until(nodes, &[place], "all events", |status| status.global_position >= before).await
+        until(nodes, &[place], "all events", |status| status.global_position >= before).await?;
+        let log = fs::read_to_string(nodes.data(place)?.with_extension("log"))?;
+        ensure!(log.contains("is damaged"), "the node does not name the damage: {log}");
+        Ok(())
     };
     watch("a record is corrupt: its node repairs it", target.processes()?, corrupt).await?.none()
 }
