@@ -1,4 +1,4 @@
-//! What a log says about its events, if some of its commands are lost.
+//! Reads the deletions, members and rules of a log that has lost some of its commands.
 
 use super::Region;
 use crate::command::Command;

@@ -33,7 +33,7 @@ pub struct Salvage {
     snapshot: Option<Snapshot>,
 }
 
-/// What a [`Salvage`] could not read.
+/// Records and events that a [`Salvage`] could not read.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Losses {
     /// Number of records that are damaged or missing, by the segment in or after which they were.
