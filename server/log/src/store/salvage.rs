@@ -1,6 +1,8 @@
 //! Reads the whole commands of a shard whose files are damaged. That needs no index, heads or hard state, and writes
 //! nothing.
 
+mod history;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -10,7 +12,8 @@ use std::sync::Arc;
 use anabranch_core::Command;
 use bytes::Bytes;
 
-use super::snapshot::{FOLDER, Folder, KEPT, Snapshot, first_record};
+use self::history::{History, Search};
+use super::snapshot::{FOLDER, Folder, Snapshot, first_record};
 use crate::archive::Archive;
 use crate::archive::pointer::Pointer;
 use crate::disk::Disk;
@@ -31,6 +34,8 @@ pub struct Salvage {
     kept: Option<(PathBuf, u64)>,
     /// Description of that snapshot, unless it is damaged.
     snapshot: Option<Snapshot>,
+    /// Entries of the commands that fit behind a loss, but were refused, in order.
+    refused: Vec<u64>,
 }
 
 /// Records and events that a [`Salvage`] could not read.
@@ -42,22 +47,23 @@ pub struct Losses {
     pub events: u64,
 }
 
-/// One pass, from the oldest record to the newest.
-struct Pass<'a, E> {
-    take: &'a mut dyn FnMut(u64, Command) -> Result<(), E>,
-    frontier: Frontier,
-    losses: Losses,
-    /// True if records were lost since the last command with events.
-    may_skip: bool,
-    /// Number of events that the log has had at least, or may have had after a loss.
-    events: u64,
+/// Things that a pass meets, from the oldest record to the newest.
+enum Found<'a> {
+    /// A whole command, with its entry.
+    Command(u64, &'a Command),
+    /// Records in or after `file` that are damaged or missing.
+    Loss { file: &'a Path, records: u64 },
+    /// The frontier is `None` if the description of the snapshot is damaged.
+    EndOfSnapshot(Option<&'a Frontier>),
 }
 
+type Meet<'a, E> = &'a mut dyn FnMut(Found<'_>) -> Result<(), E>;
+
 impl Salvage {
-    /// Finds the files in a shard's folder.
+    /// Reads the files in a shard's folder once, to learn which commands were accepted.
     ///
     /// # Errors
-    /// The folder of the snapshot cannot be listed.
+    /// A folder cannot be listed; the archive does not answer.
     pub fn new(disk: Arc<dyn Disk>, shard_dir: &Path, options: &LogOptions) -> io::Result<Self> {
         let folder = Folder { path: shard_dir.join(FOLDER), log_id: options.log_id };
         let snapshot = folder.current(&*disk).ok().flatten();
@@ -66,14 +72,22 @@ impl Salvage {
             // Later ones are unfinished.
             None => folder.generations(&*disk)?.into_iter().min(),
         };
-        Ok(Self {
+        let mut salvage = Self {
             disk,
             log_id: options.log_id,
             archive: options.archive.as_ref().map(|archive| Arc::clone(&archive.store)),
             live: shard_dir.join("log"),
             kept: generation.map(|generation| (folder.of(generation), first_record(generation))),
             snapshot,
-        })
+            refused: Vec::new(),
+        };
+        let mut search = Search::new();
+        salvage.pass(&mut |found| -> io::Result<()> {
+            search.take(found);
+            Ok(())
+        })?;
+        salvage.refused = search.finish();
+        Ok(salvage)
     }
 
     /// Returns the base of the snapshot, if there is a whole one.
@@ -88,31 +102,52 @@ impl Salvage {
     /// Those of `take`; a folder cannot be listed; the archive does not answer.
     pub fn read<E: From<io::Error>>(
         &self,
-        events: u64,
+        mut events: u64,
         take: &mut dyn FnMut(u64, Command) -> Result<(), E>,
     ) -> Result<Losses, E> {
-        let mut pass = Pass {
-            take,
-            frontier: Frontier::default(),
-            losses: Losses::default(),
-            may_skip: false,
-            events,
-        };
+        let mut history = History::default();
+        let mut losses = Losses::default();
+        self.pass(&mut |found| -> Result<(), E> {
+            match found {
+                Found::Command(entry, command) => {
+                    let is_refused = self.refused.binary_search(&entry).is_ok();
+                    if !is_refused && let Some(skipped) = history.follow(entry, command) {
+                        losses.events += skipped;
+                        return take(entry, command.clone());
+                    }
+                    // A refused command still tells how far the log may have come.
+                    if let Some(first) = command.position().filter(|_| !losses.records.is_empty()) {
+                        events = events.max(first + command.events());
+                    }
+                }
+                Found::Loss { file, records } => {
+                    *losses.records.entry(file.to_owned()).or_default() += records;
+                    history.lose();
+                }
+                Found::EndOfSnapshot(frontier) => {
+                    let end = frontier.map_or(0, |frontier| frontier.next_position);
+                    losses.events += end.saturating_sub(history.frontier.next_position);
+                    history.leave_snapshot(frontier);
+                }
+            }
+            Ok(())
+        })?;
+        losses.events += events.saturating_sub(history.frontier.next_position);
+        Ok(losses)
+    }
+
+    fn pass<E: From<io::Error>>(&self, meet: Meet<'_, E>) -> Result<(), E> {
         let mut first_live = 1;
         if let Some((dir, first)) = &self.kept {
-            let entries = self.snapshot.as_ref().map_or(*first..*first, Snapshot::entries);
-            self.read_folder(dir, entries, &mut pass)?;
-            first_live = self.firsts(&self.live)?.first().copied().unwrap_or(1);
+            let snapshot = self.snapshot.as_ref();
+            self.read_folder(dir, snapshot.map_or(*first..*first, Snapshot::entries), meet)?;
+            meet(Found::EndOfSnapshot(snapshot.map(|snapshot| &snapshot.frontier)))?;
+            first_live = match snapshot {
+                Some(snapshot) => snapshot.first_live(),
+                None => self.firsts(&self.live)?.first().copied().unwrap_or(1),
+            };
         }
-        if let Some(snapshot) = &self.snapshot {
-            pass.losses.events += snapshot.position().saturating_sub(pass.frontier.next_position);
-            pass.frontier = snapshot.frontier.clone();
-            pass.may_skip = false;
-            first_live = snapshot.first_live();
-        }
-        self.read_folder(&self.live, first_live..first_live, &mut pass)?;
-        pass.losses.events += pass.events.saturating_sub(pass.frontier.next_position);
-        Ok(pass.losses)
+        self.read_folder(&self.live, first_live..first_live, meet)
     }
 
     /// Reads the records from `known.start` on. They are known to reach `known.end`.
@@ -120,7 +155,7 @@ impl Salvage {
         &self,
         dir: &Path,
         mut known: Range<u64>,
-        pass: &mut Pass<'_, E>,
+        meet: Meet<'_, E>,
     ) -> Result<(), E> {
         let mut firsts = self.firsts(dir)?;
         if firsts.first().is_none_or(|first| known.start < *first) {
@@ -135,17 +170,17 @@ impl Salvage {
                 if index < known.start {
                     continue;
                 }
-                pass.lose(&file, known.start..index);
+                lose(&file, known.start..index, meet)?;
                 known.start = index + 1;
                 // Earlier releases have refused commands that they could not decode.
                 if record.kind == RecordKind::Command
                     && let Ok(command) = Command::decode(record.payload)
                 {
-                    pass.offer(index, command)?;
+                    meet(Found::Command(index, &command))?;
                 }
             }
             let end = next.unwrap_or(marked_end.max(known.end));
-            pass.lose(&file, known.start..end);
+            lose(&file, known.start..end, meet)?;
             known.start = known.start.max(end);
         }
         Ok(())
@@ -174,42 +209,9 @@ impl Salvage {
     }
 }
 
-impl<E> Pass<'_, E> {
-    fn lose(&mut self, file: &Path, records: Range<u64>) {
-        if !records.is_empty() {
-            *self.losses.records.entry(file.to_owned()).or_default() += records.end - records.start;
-            self.may_skip = true;
-        }
+fn lose<E>(file: &Path, records: Range<u64>, meet: Meet<'_, E>) -> Result<(), E> {
+    if records.is_empty() {
+        return Ok(());
     }
-
-    fn offer(&mut self, entry: u64, command: Command) -> Result<(), E> {
-        let next = self.frontier.next_position;
-        let skipped = command.position().map_or(0, |position| position.saturating_sub(next));
-        if entry >= KEPT {
-            // A snapshot has no refused commands.
-            self.frontier.next_position += skipped + command.events();
-        } else if let Some(after) = self.after(&command, if self.may_skip { skipped } else { 0 }) {
-            self.frontier = after;
-        } else {
-            // Right after a loss, a refused command can pass for an accepted one. The true ones then do not fit.
-            if let Some(position) = command.position().filter(|_| !self.losses.records.is_empty()) {
-                self.events = self.events.max(position + command.events());
-            }
-            return Ok(());
-        }
-        self.losses.events += skipped;
-        self.may_skip &= command.position().is_none();
-        (self.take)(entry, command)
-    }
-
-    /// Returns the frontier after a command, if the log has accepted it behind `skipped` lost events.
-    fn after(&self, command: &Command, skipped: u64) -> Option<Frontier> {
-        let mut frontier = self.frontier.clone();
-        frontier.next_position += skipped;
-        frontier.assume_lost_before(command);
-        frontier.accepts(command).then(|| {
-            frontier.advance(command);
-            frontier
-        })
-    }
+    meet(Found::Loss { file, records: records.end - records.start })
 }

@@ -62,6 +62,38 @@ fn a_flipped_bit_costs_only_the_events_of_its_record() {
 }
 
 #[test]
+fn a_refused_command_right_behind_a_damaged_record_stays_out() {
+    let mut tried = 0;
+    for seed in [0, 1, 21, 50] {
+        let history = History::with_entries(seed, 200);
+        let disk = MemoryDisk::new(1);
+        let segments = open_log(&disk, &history.entries).segments();
+        let all = entries_with_events(&history);
+        for (entry, pair) in (1..).zip(history.entries[..160].windows(2)) {
+            let [Entry::Accepted(command), Entry::Refused(_)] = pair else { continue };
+            let segment = segments.iter().rfind(|segment| segment.first_index <= entry).unwrap();
+            let path = segment::path(Path::new("log"), segment.first_index);
+            let encoded = command.encode();
+            let content = disk.content(&path).unwrap();
+            let at = content.windows(encoded.len()).position(|it| *it == *encoded).unwrap();
+            flip(&disk, &path, at as u64);
+            let (found, losses) = salvaged(&disk, &history);
+            flip(&disk, &path, at as u64);
+            // A refused repetition of the damaged command rightly stands in for it.
+            let is_other = |other: &&u64| match &history.entries[**other as usize - 1] {
+                Entry::Accepted(it) | Entry::Refused(it) => it != command,
+                Entry::Blank => true,
+            };
+            let [found, all] = [&found, &all].map(|it| Vec::from_iter(it.iter().filter(is_other)));
+            assert_eq!(found, all, "seed {seed}, entry {entry}");
+            assert_eq!(losses.records, [(path, 1)].into());
+            tried += 1;
+        }
+    }
+    assert!(tried > 30, "{tried}");
+}
+
+#[test]
 fn refused_commands_stay_out_before_and_after_a_lost_segment() {
     let history = History::with_entries(2, 300);
     let disk = MemoryDisk::new(1);

@@ -1,0 +1,136 @@
+//! Tells accepted commands from refused ones, although records before them are lost.
+//!
+//! A command fits behind a loss if the lost records can have had the events that it follows. A refused command can
+//! pass that test too, but the later commands do not continue it. So the history is the one that most of them continue.
+
+use std::cmp::Reverse;
+
+use anabranch_core::Command;
+
+use super::Found;
+use crate::index::Frontier;
+use crate::store::snapshot::KEPT;
+
+/// Number of commands by which the true history can be behind another one. A leader has at most four on their way when
+/// it learns of a refusal.
+const BEHIND_MAX: u64 = 8;
+const CANDIDATES_MAX: usize = 64;
+
+/// State after the commands that count as accepted so far.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct History {
+    pub(super) frontier: Frontier,
+    /// True if records were lost since the last command with events.
+    may_skip: bool,
+}
+
+/// Search for the commands that fit behind a loss, but were refused.
+pub(super) struct Search {
+    /// Never empty. The best one is first.
+    candidates: Vec<Candidate>,
+    has_loss: bool,
+}
+
+/// History that takes some of the fitting commands for refused.
+#[derive(Clone, Default)]
+struct Candidate {
+    /// Entries of those commands, in order.
+    refused: Vec<u64>,
+    history: History,
+    /// Numbers of the commands with events that it has accepted, and of their events.
+    commands: u64,
+    events: u64,
+}
+
+impl History {
+    /// Notes that records are lost here.
+    pub(super) fn lose(&mut self) {
+        self.may_skip = true;
+    }
+
+    /// Continues at the end of a snapshot. Its frontier is `None` if its description is damaged.
+    pub(super) fn leave_snapshot(&mut self, frontier: Option<&Frontier>) {
+        self.may_skip = frontier.is_none();
+        if let Some(frontier) = frontier {
+            self.frontier = frontier.clone();
+        }
+    }
+
+    /// Moves past a command if it fits. Returns the number of lost events before it.
+    pub(super) fn follow(&mut self, entry: u64, command: &Command) -> Option<u64> {
+        let next = self.frontier.next_position;
+        let skipped = command.position().map_or(0, |position| position.saturating_sub(next));
+        if entry >= KEPT {
+            // A snapshot has no refused commands.
+            self.frontier.next_position += skipped + command.events();
+        } else {
+            let mut frontier = self.frontier.clone();
+            frontier.next_position += if self.may_skip { skipped } else { 0 };
+            frontier.assume_lost_before(command);
+            if !frontier.accepts(command) {
+                return None;
+            }
+            frontier.advance(command);
+            self.frontier = frontier;
+        }
+        self.may_skip &= command.position().is_none();
+        Some(skipped)
+    }
+}
+
+impl Search {
+    pub(super) fn new() -> Self {
+        Self { candidates: vec![Candidate::default()], has_loss: false }
+    }
+
+    /// Takes the next thing that the log has.
+    pub(super) fn take(&mut self, found: Found<'_>) {
+        let histories = self.candidates.iter_mut().map(|candidate| &mut candidate.history);
+        match found {
+            Found::Command(entry, command) => self.offer(entry, command),
+            Found::Loss { .. } => {
+                histories.for_each(History::lose);
+                self.has_loss = true;
+            }
+            Found::EndOfSnapshot(frontier) => {
+                histories.for_each(|history| history.leave_snapshot(frontier));
+                self.has_loss = frontier.is_none();
+            }
+        }
+    }
+
+    /// Returns the entries that were searched for, in order.
+    pub(super) fn finish(mut self) -> Vec<u64> {
+        self.candidates.swap_remove(0).refused
+    }
+
+    fn offer(&mut self, entry: u64, command: &Command) {
+        let has_events = command.position().is_some();
+        let is_in_doubt = self.has_loss && has_events && entry < KEPT;
+        let mut refusing = Vec::new();
+        for candidate in &mut self.candidates {
+            let before = is_in_doubt.then(|| candidate.clone());
+            if candidate.history.follow(entry, command).is_some() {
+                candidate.commands += u64::from(has_events);
+                candidate.events += command.events();
+                refusing.extend(before);
+            }
+        }
+        if !refusing.is_empty() {
+            refusing.iter_mut().for_each(|candidate| candidate.refused.push(entry));
+            self.candidates.append(&mut refusing);
+            self.keep_the_best();
+        }
+    }
+
+    fn keep_the_best(&mut self) {
+        let mut all = std::mem::take(&mut self.candidates);
+        all.sort_by_key(|it| Reverse((it.commands, it.history.frontier.next_position, it.events)));
+        let least = all[0].commands.saturating_sub(BEHIND_MAX);
+        for candidate in all.into_iter().filter(|it| it.commands >= least).take(CANDIDATES_MAX) {
+            if self.candidates.iter().all(|better| better.history != candidate.history) {
+                self.candidates.push(candidate);
+            }
+        }
+    }
+}
