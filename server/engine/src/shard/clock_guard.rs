@@ -32,6 +32,8 @@ const FRESH: Duration = Duration::from_secs(5);
 /// applies where there are no other regions that could be harmed. It also applies where the other regions
 /// agree with the clock, but none of their clocks is proven either.
 const STEADY: Duration = Duration::from_secs(10);
+/// Distance from the log's last stamp, or from an earlier reading, at which a clock counts as far off.
+pub(super) const LEAP: Duration = Duration::from_secs(60);
 
 /// Readings of both clocks at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -209,8 +211,10 @@ pub(super) struct ClockGuard {
     alone: bool,
     /// Offset of the wall clock when it was last trusted.
     believed_ms: i64,
-    /// Highest offset that was ever trusted. A clock that returns to it does not count as jumping ahead.
+    /// Highest offset that is still trusted. A clock that returns to it does not count as jumping ahead.
     highest_ms: i64,
+    /// Lowest offset that the stamps in the log allow.
+    log_ms: i64,
     /// True if other regions agreed with `believed_ms` and the clock has kept pace since.
     vouched: bool,
     /// Jump that is not trusted yet: the new offset, and the time at which it was first seen.
@@ -227,6 +231,7 @@ impl ClockGuard {
             alone,
             believed_ms: offset,
             highest_ms: offset,
+            log_ms: i64::MIN,
             vouched: false,
             jumped: None,
             others_ms: None,
@@ -282,6 +287,10 @@ impl ClockGuard {
         if self.has_jumped_ahead(now) && !self.has_lasted(now, enough) {
             return Err(self.jumped_to(offset));
         }
+        // The clock was set far back, and neither another clock nor the log speaks for the time that it has left.
+        if !self.vouched && (self.log_ms..self.believed_ms - ms(LEAP)).contains(&offset) {
+            self.highest_ms = offset;
+        }
         let kept_pace = offset.abs_diff(self.believed_ms) <= drift.unsigned_abs();
         self.believe(offset, self.vouched && kept_pace);
         Ok(())
@@ -315,7 +324,8 @@ impl ClockGuard {
     /// Notes that the region's log has stamps up to `last_ms`. If the log is right, the time must have come
     /// that far by now. If the log is wrong, a clock that reaches that time does no more harm.
     pub(super) fn know_log(&mut self, now: Reading, last_ms: u64) {
-        self.highest_ms = self.highest_ms.max(offset_ms(last_ms, now.monotonic));
+        self.log_ms = offset_ms(last_ms, now.monotonic);
+        self.highest_ms = self.highest_ms.max(self.log_ms);
     }
 
     /// Notes that another node of the region just stamped an event with `stamped_ms`. If this clock shows

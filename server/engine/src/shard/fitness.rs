@@ -25,7 +25,7 @@ use anabranch_raft::GroupStatus;
 
 use super::append::AppendError;
 use super::backup_check::BackupAhead;
-use super::clock_guard::{ClockDoubted, ClockGuard, Reading};
+use super::clock_guard::{ClockDoubted, ClockGuard, LEAP, Reading};
 use super::inlet::Inlet;
 
 /// Time that a fresh process listens for regions that it does not hear.
@@ -37,8 +37,6 @@ const LISTEN_AFTER_LEAP: Duration = Duration::from_secs(10);
 /// Time for which the last leader's word counts that the log is whole. An election takes a second or two. No
 /// one stops a majority of the nodes, sets their disks back and starts them again in that time.
 pub(super) const WORD: Duration = Duration::from_secs(5);
-/// Distance from the log's last stamp at which a clock counts as far ahead.
-const LEAP: Duration = Duration::from_secs(60);
 
 /// Time for which a clock is doubted, or a log damaged, before another node is asked to lead.
 const DOUBT: Duration = Duration::from_secs(1);

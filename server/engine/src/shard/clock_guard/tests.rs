@@ -135,6 +135,22 @@ fn a_clock_that_was_wrong_at_the_start_may_be_set_right() {
 }
 
 #[test]
+fn a_start_far_ahead_does_not_excuse_a_later_jump_to_that_time() {
+    let started = |off_ms| {
+        let mut case = Case::started(off_ms);
+        case.guard.know_log(reading(case.now, off_ms), reading(case.now, 0).unix_ms);
+        case
+    };
+    let mut case = started(HOUR);
+    assert_eq!(case.hears_nobody(0), Ok(()));
+    assert!(case.hears_nobody(HOUR).is_err());
+
+    let mut case = started(0);
+    assert_eq!(case.hears_nobody(-HOUR), Ok(()));
+    assert_eq!(case.hears_nobody(0), Ok(()), "the log shows that the step back was wrong");
+}
+
+#[test]
 fn a_start_with_a_wrong_clock_is_contradicted_by_the_regions_that_are_heard() {
     for off in [HOUR, -HOUR] {
         let mut case = Case::started(off);
