@@ -7,7 +7,7 @@ use anabranch_client::{Dot, EventId, Origin};
 use anabranch_core::ShardId;
 use anabranch_core::shard::shard_of;
 
-use crate::defined::Declared;
+use crate::defined::{self, Declared};
 use crate::evidence::{Evidence, RegionRead, Seen};
 use crate::op::{Ack, Op};
 use crate::oracle::Oracle;
@@ -191,7 +191,26 @@ impl<'a> Case<'a> {
         let first = of(0);
         let is_settled = self.evidence.expectations.hold_back().is_empty()
             || (1..self.shards).all(|shard| of(shard) == first);
-        is_settled.then_some(first)
+        let stream = format!("$definition-{category}");
+        if !read.regional.iter().any(|seen| seen.stream == stream && self.is_adopted(read, seen)) {
+            return is_settled.then_some(first);
+        }
+        // The other shards add versions and fields, but replace no statement of the first one.
+        let mut all = Declared::in_force(category, read.regional.iter());
+        all.sort_by_key(|declared| first.iter().rposition(|own| own == declared));
+        all.dedup();
+        is_settled.then_some(all)
+    }
+    /// Returns true for a definition that the first shard took from another one, after its original was lost with a region.
+    pub fn is_adopted(&self, read: &RegionRead, seen: &Seen) -> bool {
+        let first = read.shard(ShardId(0));
+        let is_orphan =
+            |copy: &Seen| copy.stream == seen.stream && first.iter().all(|own| own.id != copy.id);
+        seen.dot.origin.shard == ShardId(0)
+            && seen.kind == defined::KIND
+            && seen.id == EventId::of_dot(&seen.dot)
+            && !self.evidence.expectations.forgetful().is_empty()
+            && read.regional[first.len()..].iter().any(is_orphan)
     }
     /// Returns the regional order of a region's shard as it is at the end.
     pub fn log(&self, region: &str, shard: ShardId) -> Option<&Log<'a>> {

@@ -2,7 +2,8 @@
 //!
 //! The answers follow from the deletions and labels in a log that was never purged. They do not depend on what a
 //! node believes to be deleted. Without such a log, every reader must get every event. Only for a deletion that was lost
-//! with its region, and is in no log any more, the oracle takes the word of that region.
+//! with its region, and is in no log any more, the oracle takes the word of that region. It also takes a node's
+//! word for the point at which each of several shards waits for a lost region.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -27,6 +28,7 @@ pub struct Oracle<'a> {
     survived: Option<Context>,
     /// Events that a lost region had deleted.
     lost_deletions: &'a [Dot],
+    final_in_shards: Option<&'a BTreeMap<String, Context>>,
     records: BTreeSet<&'a Dot>,
     without_content: BTreeSet<&'a Dot>,
     /// Events that KurrentDB's clients sent again without an expectation.
@@ -69,6 +71,7 @@ impl<'a> Oracle<'a> {
         let seqs = log.iter().map(|one| (one.dot.origin.clone(), one.dot.seq));
         oracle.survived = (!log.is_empty()).then(|| seqs.collect());
         oracle.lost_deletions = &reports.lost_deletions;
+        oracle.final_in_shards = Some(&reports.final_in_shards);
         oracle.records = records().map(|one| &one.dot).collect();
         let without_content = log.iter().filter(|one| {
             one.event.holders().is_some()
@@ -88,6 +91,12 @@ impl<'a> Oracle<'a> {
             oracle.absent.entry(&dot.origin).or_default().insert(dot.seq.0);
         }
         oracle
+    }
+
+    /// Returns true if an event is final in its shard of a node, where the global order may wait for another shard.
+    pub fn is_final_in_shard(&self, node: &str, dot: &Dot) -> bool {
+        let cut = self.final_in_shards.and_then(|cuts| cuts.get(node));
+        cut.is_some_and(|cut| cut.covers_dot(dot))
     }
 
     /// Returns true unless the log has all of these events.

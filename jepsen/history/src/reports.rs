@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::Dot;
 use anabranch_core::atlas::access::Access;
+use anabranch_core::{Context, Dot};
 
 use crate::checks::access::Met;
 use crate::checks::backups::Inspection;
@@ -23,6 +23,8 @@ pub struct Reports {
     pub logs: BTreeMap<String, Vec<Stored>>,
     /// Events of these logs that a lost region had deleted.
     pub lost_deletions: Vec<Dot>,
+    /// Events that are final in their own shards, by node. Only there if a lost region holds the global order back.
+    pub final_in_shards: BTreeMap<String, Context>,
     /// The one region that never purges, if the others do.
     pub reference: Option<String>,
     /// Beginnings of the names of the streams that are written without a ledger.

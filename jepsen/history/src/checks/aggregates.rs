@@ -24,6 +24,9 @@ use super::baskets::SHOPPED;
 use super::{Broken, Verdict};
 use crate::case::Case;
 
+/// Place of the events that are final only in their shard: behind the global order, and before those that are not final.
+const BEHIND: u64 = u64::MAX - 1;
+
 /// Compares the aggregates of every node with the events of its region.
 pub fn check(case: &Case<'_>) -> Verdict {
     let mut verdict = Verdict::new(
@@ -52,7 +55,10 @@ pub fn check(case: &Case<'_>) -> Verdict {
             });
             continue;
         };
-        let settled = read.global.iter().map(|seen| (&seen.dot, seen.place)).collect();
+        let in_shards =
+            read.regional.iter().filter(|seen| case.oracle.is_final_in_shard(node, &seen.dot));
+        let mut settled: BTreeMap<_, _> = in_shards.map(|seen| (&seen.dot, BEHIND)).collect();
+        settled.extend(read.global.iter().map(|seen| (&seen.dot, seen.place)));
         let expected = declared.fold(
             &merged,
             read.regional.iter().filter(|seen| !is_marker(&seen.kind)),

@@ -73,7 +73,8 @@ fn as_written(verdict: &mut Verdict, case: &Case<'_>, log: &Log<'_>, seen: &Seen
         said.is_of_the_store() && (seen.id == EventId::of_dot(&seen.dot) || said.kind == PREPARED)
     });
     // The leaders copy the rules of the first shard to the others.
-    let is_copy = seen.dot.origin.shard != ShardId(0) && is_of_rules(&seen.stream);
+    let is_copy = is_of_rules(&seen.stream)
+        && (seen.dot.origin.shard != ShardId(0) || case.is_adopted(log.read, seen));
     verdict.check(
         asked.is_some() || of_the_store || is_copy || case.oracle.is_unrecorded(seen),
         || broken("but no client wrote it"),
