@@ -12,6 +12,7 @@ mod purging;
 mod residency;
 mod sharded;
 mod verdicts;
+mod waiting;
 mod wear;
 mod workloads;
 
@@ -202,6 +203,8 @@ struct Run {
     shared: Shared,
     observed: Duration,
     healed: Duration,
+    /// True once all wall clocks have skipped a wait for stamps in the future.
+    has_waited: bool,
 }
 
 impl Run {
@@ -246,6 +249,7 @@ impl Run {
             shared,
             observed: Duration::ZERO,
             healed: Duration::ZERO,
+            has_waited: false,
         }
     }
 
@@ -263,6 +267,9 @@ impl Run {
             observe::all(&self.cluster, &self.ledger);
             self.wear.observe(&self.cluster);
             self.search_if_due();
+            if !self.healed.is_zero() {
+                self.await_future_stamps();
+            }
             if let Some(region) = self.nemesis.rolled_back() {
                 self.fork.compare(&self.cluster, region);
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::atlas::access::Access;
 use anabranch_core::region::Region;
-use anabranch_core::{Context, EventView, subject};
+use anabranch_core::{Context, EventView, Stamp, subject};
 use anabranch_history::Ledger;
 use anabranch_history::checks::deletion::Stored;
 use anabranch_history::observation::Observation;
@@ -52,6 +52,11 @@ pub fn events(cluster: &Cluster) -> u64 {
     of_each(cluster, Region::position).values().sum()
 }
 
+/// Returns the greatest stamp on all running nodes.
+pub fn last_stamp(cluster: &Cluster) -> Stamp {
+    of_each(cluster, Region::last_stamp).into_values().max().unwrap_or_default()
+}
+
 /// Returns the events that each running region holds, in all its shards.
 pub fn frontiers(cluster: &Cluster) -> BTreeMap<usize, Context> {
     let mut frontiers: BTreeMap<usize, Context> = BTreeMap::new();
@@ -62,6 +67,16 @@ pub fn frontiers(cluster: &Cluster) -> BTreeMap<usize, Context> {
         });
     }
     frontiers
+}
+
+/// Returns the events that are final in their own shards, for each running node with several shards.
+pub fn final_in_shards(cluster: &Cluster) -> BTreeMap<String, Context> {
+    let cut = |node: &Node| {
+        let mut cut = Context::new();
+        node.shards().values().for_each(|shard| cut.merge(&shard.state().order().cut));
+        (node.shards().len() > 1).then_some(cut)
+    };
+    cluster.seats().filter_map(|seat| Some((seat.at.to_string(), seat.with(cut)??))).collect()
 }
 
 /// Returns the default homes that the running nodes of a region know, in any shard.

@@ -54,6 +54,9 @@ impl Run {
             deleted.iter().any(|it| it.has(&one.event.stream, &one.dot.origin, one.dot.seq))
         });
         reports.lost_deletions = lost_deletions.map(|one| one.dot.clone()).collect();
+        if !evidence.expectations.hold_back().is_empty() {
+            reports.final_in_shards = observe::final_in_shards(&self.cluster);
+        }
         reports.reference = reference;
         reports.unrecorded =
             workloads::of(&self.features).flat_map(|it| it.streams).copied().collect();
@@ -139,7 +142,7 @@ impl Run {
         let regions: BTreeSet<String> = right.collect();
         // If most clocks were wrong in the same way, the regions with right clocks could not know.
         let most = regions.len() * 2 > all;
-        most.then_some(RightClocks { began_unix_ms: EPOCH_MS, regions })
+        (most && !self.has_waited).then_some(RightClocks { began_unix_ms: EPOCH_MS, regions })
     }
 
     pub(super) fn deaths(&self) -> Vec<Death> {

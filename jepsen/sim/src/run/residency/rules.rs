@@ -32,7 +32,7 @@ pub const HUB: &str = "hub";
 #[derive(Clone)]
 pub struct Cast {
     founders: Vec<usize>,
-    /// Lost regions that are never sealed. A seal must get through without a waiver.
+    /// Lost regions but the first one that is sealed. A seal must get through without a waiver of its own region.
     to_waive: BTreeSet<usize>,
     pub lost: BTreeSet<usize>,
 }
@@ -41,9 +41,10 @@ impl Cast {
     pub fn new(shape: &Shape, plan: &Plan) -> Self {
         let leaving = plan.changed_by(Kind::LeftRegion);
         let sealed = &plan.changed_by(Kind::SealedRegion) | &plan.changed_by(Kind::RenewedRegion);
+        let first_sealed = sealed.union(&leaving).take(1).copied().collect();
         Self {
             founders: (0..shape.regions()).filter(|at| !shape.guests.contains(at)).collect(),
-            to_waive: &plan.lost() - &(&sealed | &leaving),
+            to_waive: &plan.lost() - &first_sealed,
             lost: plan.lost(),
         }
     }
@@ -91,9 +92,11 @@ impl Actor {
         self.custody().busy.remove(&self.name);
         // A waiver ends with its leader.
         while self.stays() && self.stage() != Stage::Read {
-            for lost in self.cast.to_waive.clone() {
-                if self.lacks_events_of(lost).await {
-                    let _ = self.connect(self.home).waive_holder(region_name(lost)).await;
+            for holder in self.cast.to_waive.clone() {
+                for lost in self.cast.lost.clone() {
+                    if self.lacks_events_of(lost).await {
+                        let _ = self.connect(self.home).waive_holder(region_name(holder)).await;
+                    }
                 }
             }
             sleep(5 * PAUSE).await;
@@ -104,7 +107,8 @@ impl Actor {
     async fn lacks_events_of(&mut self, lost: usize) -> bool {
         let name = region_name(lost);
         let mut held = vec![0; self.regions()];
-        for region in (0..held.len()).filter(|region| *region != lost) {
+        let gone = self.cast.lost.clone();
+        for region in (0..held.len()).filter(|region| !gone.contains(region)) {
             let status = self.connect(region).status().await.ok();
             let frontier =
                 status.and_then(|it| Context::try_from(it.frontier?).ok()).unwrap_or_default();

@@ -1,0 +1,41 @@
+//! Two regions whose clocks are equally far ahead confirm each other, and write stamps in the future. The runbook then
+//! says to wait for that time. The simulation lets it pass at once, on all wall clocks.
+
+use std::time::Duration;
+
+use super::{Run, observe};
+use crate::nemesis::{Fault, Plan, What};
+use crate::world::EPOCH_MS;
+
+/// Shorter waits are simulated.
+const FAR: Duration = Duration::from_secs(60);
+
+impl Run {
+    /// Call it after the faults. Does nothing in a run whose nodes could tell the wrong clocks from the right ones.
+    pub(super) fn await_future_stamps(&mut self) {
+        if self.has_waited || !misleads(self.nemesis.plan()) {
+            return;
+        }
+        let now_ms = EPOCH_MS + self.cluster.elapsed().as_millis() as u64;
+        let wait = observe::last_stamp(&self.cluster).ahead_of(now_ms);
+        if wait > FAR {
+            self.cluster.journal().note(format!("{wait:?} pass, until the newest stamp"));
+            self.cluster.seats().for_each(|seat| seat.clock.jump(wait.as_millis() as i64));
+            self.has_waited = true;
+        }
+    }
+}
+
+/// Returns true if clocks of two regions are far ahead at the same time.
+fn misleads(plan: &Plan) -> bool {
+    let is_far = |fault: &&Fault| match fault.what {
+        What::Jump { by_ms, .. } => by_ms > FAR.as_millis() as i64,
+        _ => false,
+    };
+    let jumps: Vec<&Fault> = plan.active().map(|(_, fault)| fault).filter(is_far).collect();
+    let region = |fault: &Fault| fault.what.nodes().first().map(|node| node.0);
+    jumps.iter().any(|one| {
+        let meets = |other: &&Fault| (one.at..one.until).contains(&other.at);
+        jumps.iter().any(|other| meets(other) && region(one) != region(other))
+    })
+}
