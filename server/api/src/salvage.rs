@@ -24,6 +24,8 @@ pub struct Salvaged {
     pub losses: Losses,
     /// Number of whole events that were left out, because the key of their subject is missing.
     pub keyless: u64,
+    /// Numbers of the given events that the node may have refused, by stream.
+    pub unconfirmed: BTreeMap<String, u64>,
     /// Home and number of partitions of each log topic, including those of its deleted topics.
     pub topics: BTreeMap<String, (RegionName, u64)>,
 }
@@ -52,7 +54,10 @@ pub fn salvage<E: From<io::Error>>(
     let places = Vec::from_iter(shards.iter().map(|it| it.region.membership().places().clone()));
     let mut salvaged = Salvaged::default();
     for Shard { log, region, defined } in &shards {
-        let losses = log.read(region.position(), &mut |entry, command| -> Result<(), E> {
+        let losses = log.read(&mut |entry, command| -> Result<(), E> {
+            // The events of an import were accepted in their own region.
+            let is_unconfirmed =
+                log.is_unconfirmed(entry) && matches!(command, Command::Local { .. });
             let mut events = Vec::new();
             for event in events_of(entry, command) {
                 salvaged.note_partition(region, &event);
@@ -67,6 +72,10 @@ pub fn salvage<E: From<io::Error>>(
                 let mut event = recorded(one);
                 reveal(payload, &mut event);
                 add_source(&mut event, source);
+                if is_unconfirmed {
+                    *salvaged.unconfirmed.entry(one.event.event.stream.to_string()).or_default() +=
+                        1;
+                }
                 take(event)?;
             }
             Ok(())
@@ -81,7 +90,7 @@ impl Shard {
     /// Reads the shard once, because a deletion comes after the events that it deletes.
     fn skimmed(log: Salvage, mut region: Region, keys: Option<&Arc<Keys>>) -> io::Result<Self> {
         let mut defined = BTreeSet::new();
-        log.read(0, &mut |entry, command| -> io::Result<()> {
+        log.read(&mut |entry, command| -> io::Result<()> {
             region.skim(&command);
             keys.inspect(|keys| keys.apply(&command));
             for placed in events_of(entry, command) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anabranch_core::ShardId;
+use anabranch_log::index::Frontier;
 use anabranch_log::store::Salvage;
 use anabranch_proto::v1::RecordedEvent;
 use anyhow::{Context, Result};
@@ -49,8 +50,10 @@ impl Salvager {
         for shard in (0..self.config.shards).map(ShardId) {
             let mut options = shard_config(&self.config, shard);
             options.log.archive.clone_from(archive);
-            let log = Salvage::new(Arc::clone(disk), &options.dir, &options.log)?;
-            let (region, _) = saved_state(shard, log.base(), &checkpoints, u64::MAX)?;
+            let base = Salvage::base(&**disk, &options.dir, &options.log);
+            let (region, applied) = saved_state(shard, base, &checkpoints, u64::MAX)?;
+            let saved = applied.map(|entry| (entry, Frontier::of(&region)));
+            let log = Salvage::new(Arc::clone(disk), &options.dir, &options.log, saved)?;
             shards.push((log, region));
         }
         let failed = || format!("salvage {}", self.config.data_dir.display());

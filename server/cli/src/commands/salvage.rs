@@ -14,6 +14,7 @@ use anyhow::{Result, ensure};
 use super::Exit;
 use super::export::{Seen, entry, name_withheld};
 use super::kafka::partitions::Partitions;
+use super::print::clean;
 use crate::history::HistoryWriter;
 
 /// Export the intact events of a damaged node, also if it does not start
@@ -39,7 +40,8 @@ pub async fn run(args: Args) -> Result<Exit> {
     let folder = config.data_dir.clone();
     ensure!(folder.join("shard-0").is_dir(), "data directory {} holds no log", folder.display());
     let salvager = Salvager::open(config.validate()?, &Environment::system()).await?;
-    let Salvaged { losses, keyless, .. } = blocking(move || write(&salvager, &args.file)).await?;
+    let Salvaged { losses, keyless, unconfirmed, .. } =
+        blocking(move || write(&salvager, &args.file)).await?;
     for (file, records) in &losses.records {
         eprintln!(
             "error: {}: {records} records are damaged or missing",
@@ -48,6 +50,12 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     if losses.events > 0 {
         eprintln!("error: the file lacks up to {} events of damaged records", losses.events);
+    }
+    for (stream, events) in &unconfirmed {
+        eprintln!(
+            "warning: the node may have refused {events} of the last events of {}; check them before you import the file",
+            clean(stream)
+        );
     }
     if keyless > 0 {
         eprintln!(

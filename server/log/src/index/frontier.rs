@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::command::PlacedBundle;
-use anabranch_core::{Bundle, Chain, Command, Context, Digest, Origin, Seq, Stamp};
+use anabranch_core::{Bundle, Chain, Command, Context, Digest, Origin, Region, Seq, Stamp};
 
 /// The numbers that the next accepted command must continue.
 ///
@@ -45,6 +45,16 @@ impl Head {
 }
 
 impl Frontier {
+    /// Returns the frontier of an applied state.
+    pub fn of(region: &Region) -> Self {
+        let (next_position, stamp) = (region.position(), region.last_stamp());
+        let mut frontier = Self { next_position, stamp, heads: Vec::new() };
+        for (origin, head) in region.heads().filter(|(_, head)| head.seq > Seq(0)) {
+            frontier.place_head(origin, Head { next: head.seq.next(), chain: head.chain });
+        }
+        frontier
+    }
+
     /// Returns the state of `origin`.
     pub fn head(&self, origin: &Origin) -> Head {
         self.find(origin).map_or(Head::START, |nth| self.heads[nth].1)
@@ -146,6 +156,21 @@ impl Frontier {
                 assume(origin, Head { next: seq.next(), chain: LOST });
             }
         }
+    }
+
+    /// Returns false if lost events leave open whether a command fits.
+    pub(crate) fn knows_all_before(&self, command: &Command) -> bool {
+        self.next_position == self.held().events()
+            && command.bundles().iter().all(|it| self.head(it.bundle.origin()).chain != LOST)
+    }
+
+    /// Returns true if `later` can hold all events before this frontier.
+    pub(crate) fn may_lead_to(&self, later: &Self) -> bool {
+        self.heads.iter().all(|(origin, head)| {
+            let end = later.head(origin);
+            head.next < end.next
+                || (head.next == end.next && [end.chain, LOST].contains(&head.chain))
+        })
     }
 
     /// Checks that each bundle continues its origin, and that all events in its context are held by then.

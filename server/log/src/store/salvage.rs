@@ -12,7 +12,7 @@ use std::sync::Arc;
 use anabranch_core::Command;
 use bytes::Bytes;
 
-use self::history::{History, Search};
+use self::history::{History, Search, Verdict};
 use super::snapshot::{FOLDER, Folder, Snapshot, first_record};
 use crate::archive::Archive;
 use crate::archive::pointer::Pointer;
@@ -34,8 +34,9 @@ pub struct Salvage {
     kept: Option<(PathBuf, u64)>,
     /// Description of that snapshot, unless it is damaged.
     snapshot: Option<Snapshot>,
-    /// Entries of the commands that fit behind a loss, but were refused, in order.
-    refused: Vec<u64>,
+    /// Last entry and frontier of the newest saved state.
+    saved: Option<(u64, Frontier)>,
+    verdict: Verdict,
 }
 
 /// Records and events that a [`Salvage`] could not read.
@@ -43,7 +44,8 @@ pub struct Salvage {
 pub struct Losses {
     /// Number of records that are damaged or missing, by the segment in or after which they were.
     pub records: BTreeMap<PathBuf, u64>,
-    /// Number of events in them, including deleted ones. Damage at the very end of the log may hide more.
+    /// Number of events in them, including deleted ones, and in the commands behind them that may have been left out
+    /// wrongly. Damage at the very end of the log may hide more.
     pub events: u64,
 }
 
@@ -52,19 +54,33 @@ enum Found<'a> {
     /// A whole command, with its entry.
     Command(u64, &'a Command),
     /// Records in or after `file` that are damaged or missing.
-    Loss { file: &'a Path, records: u64 },
+    Loss { file: &'a Path, records: Range<u64> },
     /// The frontier is `None` if the description of the snapshot is damaged.
     EndOfSnapshot(Option<&'a Frontier>),
+    /// The saved state has applied the records up to here.
+    Saved(&'a Frontier),
 }
 
 type Meet<'a, E> = &'a mut dyn FnMut(Found<'_>) -> Result<(), E>;
 
 impl Salvage {
-    /// Reads the files in a shard's folder once, to learn which commands were accepted.
+    /// Returns the base of a shard's snapshot, if there is a whole one.
+    pub fn base(disk: &dyn Disk, shard_dir: &Path, options: &LogOptions) -> Option<Bytes> {
+        let folder = Folder { path: shard_dir.join(FOLDER), log_id: options.log_id };
+        folder.current(disk).ok()??.base(disk).ok()
+    }
+
+    /// Reads the files in a shard's folder once, to learn which commands were accepted. `saved` has the last entry and the
+    /// frontier of the newest saved state.
     ///
     /// # Errors
     /// A folder cannot be listed; the archive does not answer.
-    pub fn new(disk: Arc<dyn Disk>, shard_dir: &Path, options: &LogOptions) -> io::Result<Self> {
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        shard_dir: &Path,
+        options: &LogOptions,
+        saved: Option<(u64, Frontier)>,
+    ) -> io::Result<Self> {
         let folder = Folder { path: shard_dir.join(FOLDER), log_id: options.log_id };
         let snapshot = folder.current(&*disk).ok().flatten();
         let generation = match &snapshot {
@@ -79,49 +95,51 @@ impl Salvage {
             live: shard_dir.join("log"),
             kept: generation.map(|generation| (folder.of(generation), first_record(generation))),
             snapshot,
-            refused: Vec::new(),
+            saved,
+            verdict: Verdict::default(),
         };
         let mut search = Search::new();
         salvage.pass(&mut |found| -> io::Result<()> {
             search.take(found);
             Ok(())
         })?;
-        salvage.refused = search.finish();
+        salvage.verdict = search.finish();
         Ok(salvage)
     }
 
-    /// Returns the base of the snapshot, if there is a whole one.
-    pub fn base(&self) -> Option<Bytes> {
-        self.snapshot.as_ref()?.base(&*self.disk).ok()
+    /// Returns true if the log may have refused a command that [`read`](Self::read) gives. It then follows a loss, and
+    /// neither the saved state nor enough later commands confirm it.
+    pub fn is_unconfirmed(&self, entry: u64) -> bool {
+        self.verdict.disputed.contains(&entry)
     }
 
-    /// Gives each whole command that was not refused to `take`, with its entry, in regional order. The log is known to
-    /// have had at least `events` events.
+    /// Gives each whole command that was not refused to `take`, with its entry, in regional order.
     ///
     /// # Errors
     /// Those of `take`; a folder cannot be listed; the archive does not answer.
     pub fn read<E: From<io::Error>>(
         &self,
-        mut events: u64,
         take: &mut dyn FnMut(u64, Command) -> Result<(), E>,
     ) -> Result<Losses, E> {
         let mut history = History::default();
         let mut losses = Losses::default();
+        let mut end = self.saved.as_ref().map_or(0, |(_, saved)| saved.next_position);
         self.pass(&mut |found| -> Result<(), E> {
             match found {
                 Found::Command(entry, command) => {
-                    let is_refused = self.refused.binary_search(&entry).is_ok();
+                    let is_refused = self.verdict.refused.contains(&entry);
                     if !is_refused && let Some(skipped) = history.follow(entry, command) {
                         losses.events += skipped;
                         return take(entry, command.clone());
                     }
-                    // A refused command still tells how far the log may have come.
-                    if let Some(first) = command.position().filter(|_| !losses.records.is_empty()) {
-                        events = events.max(first + command.events());
+                    if self.is_unconfirmed(entry) {
+                        losses.events += command.events();
+                        end = end.max(command.position().unwrap_or_default());
                     }
                 }
                 Found::Loss { file, records } => {
-                    *losses.records.entry(file.to_owned()).or_default() += records;
+                    *losses.records.entry(file.to_owned()).or_default() +=
+                        records.end - records.start;
                     history.lose();
                 }
                 Found::EndOfSnapshot(frontier) => {
@@ -129,10 +147,11 @@ impl Salvage {
                     losses.events += end.saturating_sub(history.frontier.next_position);
                     history.leave_snapshot(frontier);
                 }
+                Found::Saved(frontier) => losses.events += history.reach(frontier).unwrap_or(0),
             }
             Ok(())
         })?;
-        losses.events += events.saturating_sub(history.frontier.next_position);
+        losses.events += end.saturating_sub(history.frontier.next_position);
         Ok(losses)
     }
 
@@ -147,7 +166,29 @@ impl Salvage {
                 None => self.firsts(&self.live)?.first().copied().unwrap_or(1),
             };
         }
-        self.read_folder(&self.live, first_live..first_live, meet)
+        self.read_live(first_live, meet)
+    }
+
+    /// Reads the log from the record `first` on, with the saved state in its place.
+    fn read_live<E: From<io::Error>>(&self, first: u64, meet: Meet<'_, E>) -> Result<(), E> {
+        let mut saved = self.saved.as_ref().filter(|(last, _)| first <= last + 1);
+        let known = first..saved.map_or(first, |(last, _)| last + 1);
+        self.read_folder(&self.live, known, &mut |found| -> Result<(), E> {
+            let Some((last, frontier)) = saved else { return meet(found) };
+            let after = match found {
+                Found::Command(entry, _) if *last < entry => found,
+                Found::Loss { file, records } if last + 1 < records.end => {
+                    let cut = records.start.max(last + 1);
+                    lose(file, records.start..cut, meet)?;
+                    Found::Loss { file, records: cut..records.end }
+                }
+                before => return meet(before),
+            };
+            saved = None;
+            meet(Found::Saved(frontier))?;
+            meet(after)
+        })?;
+        saved.map_or(Ok(()), |(_, frontier)| meet(Found::Saved(frontier)))
     }
 
     /// Reads the records from `known.start` on. They are known to reach `known.end`.
@@ -213,5 +254,5 @@ fn lose<E>(file: &Path, records: Range<u64>, meet: Meet<'_, E>) -> Result<(), E>
     if records.is_empty() {
         return Ok(());
     }
-    meet(Found::Loss { file, records: records.end - records.start })
+    meet(Found::Loss { file, records })
 }

@@ -1,22 +1,39 @@
 //! Salvage of a log with flipped bits.
 
 use std::io;
+use std::path::PathBuf;
 
 use super::*;
 use crate::compressed::Compressor;
 use crate::disk::OpenMode;
 use crate::segment;
 
+/// Returns a salvage whose saved state has applied this many entries.
+fn salvage_after(disk: &MemoryDisk, history: &History, applied: usize) -> Salvage {
+    let mut frontier = crate::index::Frontier::default();
+    for entry in &history.entries[..applied] {
+        if let Entry::Accepted(command) = entry {
+            frontier.advance(command);
+        }
+    }
+    let saved = (applied > 0).then_some((applied as u64, frontier));
+    Salvage::new(Arc::new(disk.clone()), Path::new(""), &LogOptions::new(LOG_ID), saved).unwrap()
+}
+
 /// Returns the entries with events that a salvage finds, and its losses.
-fn salvaged(disk: &MemoryDisk, history: &History) -> (Vec<u64>, Losses) {
-    let salvage = Salvage::new(Arc::new(disk.clone()), Path::new(""), &LogOptions::new(LOG_ID));
+fn read(salvage: &Salvage) -> (Vec<u64>, Losses) {
     let mut entries = Vec::new();
     let mut take = |entry, command: Command| -> io::Result<()> {
         entries.extend(command.position().map(|_| entry));
         Ok(())
     };
-    let losses = salvage.unwrap().read(history.known.len() as u64, &mut take).unwrap();
+    let losses = salvage.read(&mut take).unwrap();
     (entries, losses)
+}
+
+/// Does as [`read`], after an orderly stop.
+fn salvaged(disk: &MemoryDisk, history: &History) -> (Vec<u64>, Losses) {
+    read(&salvage_after(disk, history, history.entries.len()))
 }
 
 fn entries_with_events(history: &History) -> Vec<u64> {
@@ -61,36 +78,89 @@ fn a_flipped_bit_costs_only_the_events_of_its_record() {
     assert!(with_loss > 20, "{with_loss}");
 }
 
+/// Returns a function that damages the record of an accepted entry, or mends it again, and returns its segment.
+fn flip_entry(disk: &MemoryDisk, history: &History, entry: u64) -> impl Fn() -> PathBuf {
+    let Entry::Accepted(command) = &history.entries[entry as usize - 1] else { panic!("{entry}") };
+    let firsts = crate::repair::firsts(disk, Path::new("log")).unwrap();
+    let path = segment::path(Path::new("log"), *firsts.iter().rfind(|it| **it <= entry).unwrap());
+    let encoded = command.encode();
+    let content = disk.content(&path).unwrap();
+    let at = content.windows(encoded.len()).position(|it| *it == *encoded).unwrap();
+    move || {
+        flip(disk, &path, at as u64);
+        path.clone()
+    }
+}
+
+/// Returns the entries whose command is another one than that of `lost`. A refused repetition rightly stands in for it.
+fn others(history: &History, lost: u64, entries: &[u64]) -> Vec<u64> {
+    let command = |entry: u64| match &history.entries[entry as usize - 1] {
+        Entry::Accepted(command) | Entry::Refused(command) => Some(command),
+        Entry::Blank => None,
+    };
+    entries.iter().copied().filter(|entry| command(*entry) != command(lost)).collect()
+}
+
+/// Returns the accepted entries that a refused one follows.
+fn before_refused(history: &History) -> Vec<u64> {
+    let pairs = (1..).zip(history.entries.windows(2));
+    let pairs = pairs.filter(|(_, pair)| matches!(pair, [Entry::Accepted(_), Entry::Refused(_)]));
+    pairs.map(|(entry, _)| entry).collect()
+}
+
 #[test]
 fn a_refused_command_right_behind_a_damaged_record_stays_out() {
     let mut tried = 0;
     for seed in [0, 1, 21, 50] {
         let history = History::with_entries(seed, 200);
         let disk = MemoryDisk::new(1);
-        let segments = open_log(&disk, &history.entries).segments();
+        open_log(&disk, &history.entries);
         let all = entries_with_events(&history);
-        for (entry, pair) in (1..).zip(history.entries[..160].windows(2)) {
-            let [Entry::Accepted(command), Entry::Refused(_)] = pair else { continue };
-            let segment = segments.iter().rfind(|segment| segment.first_index <= entry).unwrap();
-            let path = segment::path(Path::new("log"), segment.first_index);
-            let encoded = command.encode();
-            let content = disk.content(&path).unwrap();
-            let at = content.windows(encoded.len()).position(|it| *it == *encoded).unwrap();
-            flip(&disk, &path, at as u64);
-            let (found, losses) = salvaged(&disk, &history);
-            flip(&disk, &path, at as u64);
-            // A refused repetition of the damaged command rightly stands in for it.
-            let is_other = |other: &&u64| match &history.entries[**other as usize - 1] {
-                Entry::Accepted(it) | Entry::Refused(it) => it != command,
-                Entry::Blank => true,
-            };
-            let [found, all] = [&found, &all].map(|it| Vec::from_iter(it.iter().filter(is_other)));
-            assert_eq!(found, all, "seed {seed}, entry {entry}");
-            assert_eq!(losses.records, [(path, 1)].into());
+        for entry in before_refused(&history) {
+            let flip = flip_entry(&disk, &history, entry);
+            let path = flip();
+            // Far from the end, the later commands decide without a saved state.
+            for applied in [200, if entry < 160 { 0 } else { 200 }] {
+                let salvage = salvage_after(&disk, &history, applied);
+                let (found, losses) = read(&salvage);
+                assert_eq!(others(&history, entry, &found), others(&history, entry, &all));
+                assert_eq!(losses.records, [(path.clone(), 1)].into());
+                assert!(!found.iter().any(|found| salvage.is_unconfirmed(*found)), "{entry}");
+            }
+            flip();
             tried += 1;
         }
     }
     assert!(tried > 30, "{tried}");
+}
+
+#[test]
+fn at_the_end_of_a_log_the_saved_state_decides_or_the_doubt_is_reported() {
+    let (mut taken_wrongly, mut displaced) = (0, 0);
+    for (seed, after) in (0..12).flat_map(|seed| [1, 2, 4].map(|after| (seed, after))) {
+        for entry in before_refused(&History::with_entries(seed, 60)) {
+            let case = format!("seed {seed}, entry {entry} and {after} more");
+            let history = History::with_entries(seed, entry as usize + after);
+            let disk = MemoryDisk::new(1);
+            open_log(&disk, &history.entries);
+            flip_entry(&disk, &history, entry)();
+            let all = others(&history, entry, &entries_with_events(&history));
+            assert_eq!(others(&history, entry, &salvaged(&disk, &history).0), all, "{case}");
+
+            let after_crash = salvage_after(&disk, &history, entry as usize / 2);
+            let (found, losses) = read(&after_crash);
+            let found = others(&history, entry, &found);
+            for wrong in found.iter().filter(|found| !all.contains(found)) {
+                assert!(after_crash.is_unconfirmed(*wrong), "{case}");
+                taken_wrongly += 1;
+            }
+            let is_missing = |entry: u64| all.contains(&entry) && !found.contains(&entry);
+            let missing = history.known.iter().filter(|known| is_missing(known.entry)).count();
+            assert!(losses.events >= missing as u64, "{case}");
+            displaced += missing;
+        }
+    }
+    assert!(taken_wrongly > 0 && displaced > 0, "{taken_wrongly} {displaced}");
 }
 
 #[test]
