@@ -288,8 +288,10 @@ impl ClockGuard {
             return Err(self.jumped_to(offset));
         }
         // The clock was set far back, and neither another clock nor the log speaks for the time that it has left.
-        if !self.vouched && (self.log_ms..self.believed_ms - ms(LEAP)).contains(&offset) {
-            self.highest_ms = offset;
+        // A right clock may be a little behind the stamps of other clocks.
+        let plausible = self.log_ms.saturating_sub(drift)..self.believed_ms - ms(LEAP);
+        if !self.vouched && plausible.contains(&offset) {
+            self.highest_ms = offset.max(self.log_ms);
         }
         let kept_pace = offset.abs_diff(self.believed_ms) <= drift.unsigned_abs();
         self.believe(offset, self.vouched && kept_pace);

@@ -141,9 +141,11 @@ fn a_start_far_ahead_does_not_excuse_a_later_jump_to_that_time() {
         case.guard.know_log(reading(case.now, off_ms), reading(case.now, 0).unix_ms);
         case
     };
-    let mut case = started(HOUR);
-    assert_eq!(case.hears_nobody(0), Ok(()));
-    assert!(case.hears_nobody(HOUR).is_err());
+    for corrected_ms in [0, -100] {
+        let mut case = started(HOUR);
+        assert_eq!(case.hears_nobody(corrected_ms), Ok(()));
+        assert!(case.hears_nobody(HOUR).is_err(), "corrected to {corrected_ms} ms");
+    }
 
     let mut case = started(0);
     assert_eq!(case.hears_nobody(-HOUR), Ok(()));
