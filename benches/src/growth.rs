@@ -3,6 +3,7 @@
 //! A case takes one size, fills a new store, and returns figures. Its table has a column for each size and binary.
 
 mod aggregates;
+mod keys;
 mod load;
 mod reads;
 mod space;
@@ -36,7 +37,7 @@ pub struct GrowthArgs {
     /// Line of TOML for the nodes of the first binary; can be repeated
     #[arg(long)]
     set: Vec<String>,
-    /// Bytes of each payload, except in `segments`, `streams` and `history`
+    /// Bytes of each payload, except in `segments`, `streams`, `keys` and `history`
     #[arg(long, default_value_t = 208)]
     payload: usize,
     /// `subscribers`: number of events in other streams
@@ -102,6 +103,8 @@ enum Case {
     Queries,
     /// Memory and time to start, by aggregates
     Aggregates,
+    /// Memory and time to start, by keys of subjects
+    Keys,
 }
 
 /// Measured values with their names. Each run of a case gives the same names.
@@ -128,6 +131,7 @@ impl Case {
             Self::Map => ("keys", &[1_000, 100_000]),
             Self::Queries => ("queries", &[60]),
             Self::Aggregates => ("aggregates", &[1_000_000, 5_000_000]),
+            Self::Keys => ("keys", &[4_000_000, 40_000_000]),
         }
     }
 
@@ -146,6 +150,7 @@ impl Case {
             Self::Map => aggregates::map(args, launch, size).await,
             Self::Queries => aggregates::queries(args, launch, size).await,
             Self::Aggregates => aggregates::many(args, launch, size).await,
+            Self::Keys => keys::measure(args, launch, size).await,
         }
     }
 }

@@ -406,9 +406,8 @@ impl Node {
             }
             if let Some(keys) = shard.state().keys().cloned() {
                 let failed = self.inner.failed.clone();
-                let destroying =
-                    async move { fail(&failed, keys.keep_destroying().await.to_string()) };
-                tokio::spawn(ended.clone().run_until_cancelled_owned(destroying));
+                let upkeep = async move { fail(&failed, keys.keep_up().await.to_string()) };
+                tokio::spawn(ended.clone().run_until_cancelled_owned(upkeep));
             }
             if let Some(after) = self.inner.config.throttle_after {
                 let throttling =
@@ -479,7 +478,9 @@ async fn parts(
 ) -> Result<ShardParts, StartError> {
     let disk = environment.storage.disk(&config.data_dir);
     let seeds = Arc::clone(&environment.seeds);
-    let keys = Keys::of_node(Arc::clone(&disk), config.master_key.as_ref(), seeds).await?;
+    let keys =
+        Keys::of_node(Arc::clone(&disk), config.master_key.as_ref(), seeds, config.key_sizes)
+            .await?;
     let data_dir = config.data_dir.clone();
     let storage = Arc::clone(&environment.storage);
     let (checkpoints, opened) = blocking(move || storage.checkpoints(&data_dir)).await?;

@@ -9,7 +9,7 @@ use anabranch_log::index::Direction;
 use anabranch_log::store::{Store, StoreOptions};
 use anabranch_log::{Log, LogOptions};
 use anabranch_server::env::OsSeeds;
-use anabranch_server::keys::Keys;
+use anabranch_server::keys::{Keys, Sizes};
 use anyhow::Result;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -90,10 +90,11 @@ pub fn log(_: &mut SmallRng) -> Result<Target> {
 pub fn keys(_: &mut SmallRng) -> Result<Target> {
     Target::new(contents("server/recorded/keys-")?, |input| {
         Keys::open(
-            &*disk_with(&vec![("keys".to_owned(), input)]),
+            disk_with(&vec![("keys".to_owned(), input)]),
             Path::new("keys"),
             MASTER_KEY.into(),
             Arc::new(OsSeeds),
+            Sizes::TINY,
         )
         .is_ok()
     })

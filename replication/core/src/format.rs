@@ -77,6 +77,8 @@ impl Feature {
     pub const TOPIC_REGIONS: Self = Self::new(4, "the setting min.insync.regions");
     /// Forms of definitions, operations and deletions that the aggregates of earlier releases lack.
     pub const AGGREGATES: Self = Self::new(4, "this use of an aggregate");
+    /// Saved keys of subjects that are split into parts early.
+    pub const KEY_PARTS: Self = Self::new(4, "a copy of keys in several parts");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

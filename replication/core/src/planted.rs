@@ -54,6 +54,8 @@ bugs! {
     KurrentDbPositionAsOwn = "kurrentdb-position-as-own",
     /// No scrub runs, so damage that no reader meets stays (law of recovery).
     NeverScrubbed = "never-scrubbed",
+    /// The index of subject keys loses its smallest file in a merge (law of forgetting).
+    KeyIndexLosesRun = "key-index-loses-run",
     /// An upgrade is finalized although a node has not reported its release (law of upgrades).
     UnheardNodeIgnored = "unheard-node-ignored",
     /// A finalized log gives its events to a log of an older format (law of upgrades).

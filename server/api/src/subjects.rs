@@ -116,10 +116,11 @@ impl Asking<'_> {
         } else {
             Ok(())
         };
-        let streams = state
-            .keys()
-            .map(|keys| keys.streams_of(self.subject, STREAMS_MAX + 1))
-            .unwrap_or_default();
+        let streams = state.keys().map(|keys| keys.streams_of(self.subject, STREAMS_MAX + 1));
+        let (streams, outcome) = match streams.transpose() {
+            Ok(streams) => (streams.unwrap_or_default(), outcome),
+            Err(error) => (Vec::new(), Err(error.to_string())),
+        };
         merged(vec![ErasureResponse {
             streams,
             ..of_node(self.own(), self.api.gateway.identity().node().0, outcome)

@@ -138,22 +138,24 @@ impl Peer {
         self.identity.frame(self.shard, self.target, body)
     }
 
-    /// Returns the frame of an append, with the facts that its receiver must remember to accept it.
-    pub(super) fn append_frame(&self, request: &AppendRequest) -> Frame {
+    /// Returns the frame of an append, with the facts that its receiver must remember to accept it. Returns `None`
+    /// if the keys of its entries cannot be read. The node then stops.
+    pub(super) fn append_frame(&self, request: &AppendRequest) -> Option<Frame> {
         let account = self.accounts.of(self.target, &request.vote);
         let commands = request.entries.iter().filter_map(|entry| match &entry.payload {
             Payload::Normal(command) => Some(command.0.clone()),
             Payload::Blank | Payload::Membership(_) => None,
         });
-        Frame {
+        let keys = self.keys.as_ref().map(|keys| keys.wrapped_for(commands)).transpose().ok()?;
+        Some(Frame {
             voter: self.is_voter(),
             acknowledged: account.acknowledged,
             owed: account.owed,
             forgiven: account.forgiven,
-            keys: self.keys.as_ref().map(|keys| keys.wrapped_for(commands)).unwrap_or_default(),
+            keys: keys.unwrap_or_default(),
             whole: self.whole.load(Ordering::Relaxed),
             ..with_format(self.frame(wire::append_request(request)), format_of(self.history.log()))
-        }
+        })
     }
 
     /// Notes that the other node has everything up to `matching`, as it told the leader of `vote`.

@@ -149,11 +149,11 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Sending<S> {
     fn send(&mut self, peer: &Peer, request: &AppendRequest) {
         let frame = peer.append_frame(request);
         self.vote = Some(request.vote);
-        let bytes = frame.body.len() + frame.keys.len();
-        let outgoing = self.outgoing.as_ref();
-        let is_sent = outgoing.is_some_and(|outgoing| outgoing.try_send(frame).is_ok());
+        let bytes = frame.as_ref().map_or(0, |frame| frame.body.len() + frame.keys.len());
+        let outgoing = self.outgoing.as_ref().zip(frame);
+        let is_sent = outgoing.is_some_and(|(outgoing, frame)| outgoing.try_send(frame).is_ok());
         // The channel has room for all appends that may be unanswered at once. So it can only be closed,
-        // which means that the connection is gone. The replies report that next.
+        // which means that the connection is gone. The replies report that next. Without a frame, the stream ends too.
         if !is_sent {
             self.outgoing = None;
         }

@@ -16,7 +16,7 @@ use super::units::{Size, Span};
 use crate::env::is_address;
 use crate::gateway::{AccessSettings, Advertised};
 use crate::identity::Owner;
-use crate::keys::{Master, MasterSource};
+use crate::keys::{self, Master, MasterSource};
 use crate::raft::{Node, Timings};
 use crate::traces::Collector;
 
@@ -66,6 +66,7 @@ pub struct ValidConfig {
     pub(crate) shards: u16,
     /// Bytes of memory in which a shard remembers requests, to recognize their retries.
     pub(crate) remembered: usize,
+    pub(crate) key_sizes: keys::Sizes,
     pub(crate) log_level: tracing::Level,
     pub(crate) collector: Option<Collector>,
 }
@@ -149,6 +150,10 @@ impl ValidConfig {
     /// Sets the master key itself, because a simulation has no files and no commands.
     pub fn with_master_key(self, master: Option<Master>) -> Self {
         Self { master_key: master.map(|key| MasterSource::Given(vec![key])), ..self }
+    }
+    /// Sets the sizes for the keys of subjects, so that a simulation exceeds them.
+    pub fn with_key_sizes(self, key_sizes: keys::Sizes) -> Self {
+        Self { key_sizes, ..self }
     }
     /// Sets the disk keys themselves, newest first, for the same reason.
     pub fn with_disk_keys(self, keys: Vec<Master>) -> Self {
@@ -259,6 +264,7 @@ impl Config {
             memory: super::memory::checked(&self)?,
             admission: admission(&self)?,
             remembered: REMEMBERED_BYTES,
+            key_sizes: keys::Sizes::default(),
             log_level: log_level(&self.log_level)?,
             collector: self.traces_to.as_deref().map(collector).transpose()?,
             backup: super::backup::checked(&self)?,

@@ -32,10 +32,11 @@ impl Salvager {
         let stopped = Stopped::open(&config, environment).await?;
         let plain = environment.storage.disk(&config.data_dir);
         let seeds = Arc::clone(&environment.seeds);
-        let keys = match Keys::of_node(plain, config.master_key.as_ref(), seeds).await {
-            Err(KeyError::Damaged { .. }) => None,
-            keys => keys?,
-        };
+        let keys =
+            match Keys::of_node(plain, config.master_key.as_ref(), seeds, config.key_sizes).await {
+                Err(KeyError::Damaged { .. }) => None,
+                keys => keys?,
+            };
         Ok(Self { config, stopped, keys })
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anabranch_server::config::ValidConfig;
-use anabranch_server::keys::{FILE, Keys, Master, SavedObject};
+use anabranch_server::keys::{FILE, Keys, Master, SavedObject, Sizes};
 use anabranch_server::node::{Environment, Restore, Scope};
 
 /// Address of the backups.
@@ -42,7 +42,14 @@ pub(super) async fn restore(
         SavedObject { place: storage.backups(SAVED_KEYS)?.child(&region), name: FILE.into() };
     if saved.place.version(FILE).await?.is_some() {
         let disk = storage.disk(Path::new(""));
-        Keys::restore(&saved.read().await?, (&*disk, Path::new(FILE)), master_keys(1), seeds)?;
+        let keys = Keys::open(disk, Path::new(FILE), master_keys(1), seeds, Sizes::TINY)?;
+        for nth in 0.. {
+            let part = saved.part(nth, &master_keys(1)).await?;
+            keys.add(&part)?;
+            if !part.continues() {
+                break;
+            }
+        }
     }
     Ok(true)
 }

@@ -14,6 +14,7 @@ use anabranch_core::{Format, RegionName};
 use anabranch_history::checks::residency::marks::{Medium, Sightings};
 use anabranch_server::config::ValidConfig;
 use anabranch_server::env::Ed25519;
+use anabranch_server::keys::Sizes;
 use anabranch_server::node::{Environment, Node, Scope, Survivor};
 use anabranch_server::regions::Goal;
 use anabranch_server::shard::Shard;
@@ -298,6 +299,9 @@ impl Seat {
         }
         if self.forgets {
             config = config.with_master_key(Some(super::restore::master_keys(sitting.lives)));
+            // With the usual sizes, the few keys of a run stay in memory, and in one part.
+            let is_tiny = self.is_cramped || self.seed.is_multiple_of(2);
+            config = config.with_key_sizes(if is_tiny { Sizes::TINY } else { Sizes::default() });
         }
         let lives = (1..=sitting.lives).rev().filter(|_| self.encrypts);
         let keys = lives.map(|life| <[u8; 32]>::from(blake3::hash(&life.to_le_bytes())).into());

@@ -111,7 +111,7 @@ impl Trial {
         for at in all {
             self.assert_whole(at);
             let has_key =
-                |shard: &Shard| shard.state().keys().unwrap().graves_of("user-1") == Some(0);
+                |shard: &Shard| shard.state().keys().unwrap().erasures_of("user-1") == Some(0);
             assert!(self.shows(at, has_key), "{at} lacks the key");
             assert_eq!(self.cluster.seat(at).deaths(), [""; 0], "{at}");
         }

@@ -6,11 +6,12 @@
 //!
 //! The mark is a length that was synced. A bad record before it is damage. A bad record after it is the torn end of
 //! a write that nothing relied on. The mark is written after a sync, and becomes durable with the next one.
+//!
+//! The version is 1. A part of a [saved copy](super::saved) has the version 2 if another part follows.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anabranch_core::codec::SliceReader;
@@ -18,13 +19,42 @@ use anabranch_log::disk::{Disk, DiskFile, OpenMode};
 
 use super::KeyError;
 use super::master::{Master, Purpose};
-use super::record::{Decoded, Record, WRAPPED_BYTES};
+use super::reader::{Content, Kind, PASS_BYTES, Reader, Stored};
+use super::record::{Record, WRAPPED_BYTES};
 use super::rewrap;
-use super::table::Table;
 
 const VERSION: u8 = 1;
+const VERSION_CONTINUED: u8 = 2;
 const MARK_AT: u64 = 17;
-const HEADER_BYTES: u64 = MARK_AT + 8;
+pub(super) const HEADER_BYTES: u64 = MARK_AT + 8;
+
+pub(super) struct Header {
+    /// The one master key that wraps the file.
+    pub(super) master: Master,
+    pub(super) mark: u64,
+    pub(super) continues: bool,
+}
+
+impl Header {
+    pub(super) fn encode(master: &Master, mark: u64, continues: bool) -> Vec<u8> {
+        let version = if continues { VERSION_CONTINUED } else { VERSION };
+        let known_by: [u8; 16] = master.derive(Purpose::Recognise, &[]);
+        [&[version][..], &known_by, &mark.to_le_bytes()].concat()
+    }
+
+    pub(super) fn decode(bytes: &[u8], master: &Master) -> Result<Self, KeyError> {
+        let mut reader = SliceReader::new(bytes);
+        let continues = match reader.byte("version")? {
+            VERSION => false,
+            VERSION_CONTINUED => true,
+            _ => return Err(KeyError::Damaged { at: 0 }),
+        };
+        let known_by: [u8; 16] = reader.array("header")?;
+        let master = master.all().find(|key| key.derive(Purpose::Recognise, &[]) == known_by);
+        let master = master.ok_or(KeyError::WrongMaster)?.clone();
+        Ok(Self { master, mark: u64::from_le_bytes(reader.array("mark")?), continues })
+    }
+}
 
 pub(super) struct KeyFile {
     file: Arc<dyn DiskFile>,
@@ -34,62 +64,78 @@ pub(super) struct KeyFile {
 }
 
 impl KeyFile {
-    /// If a full disk prevents a rotation, `master` becomes the key that still wraps the file.
+    /// Opens a file. It needs [`recover`](Self::recover) before the first write. If a full disk prevents a rotation,
+    /// `master` becomes the key that still wraps the file.
     pub(super) fn open(
         disk: &dyn Disk,
         path: &Path,
         master: &mut Master,
-    ) -> Result<(Self, Table), KeyError> {
+    ) -> Result<(Self, Reader), KeyError> {
         let file = disk.open(path, OpenMode::ReadWrite)?;
         rewrap::finish(disk, path, &*file)?;
-        let mut bytes = content(&*file)?;
         // A file without records is not bound to a master key yet.
-        if bytes.len() as u64 <= HEADER_BYTES {
-            bytes = encode(std::iter::empty(), master);
+        if file.len()? <= HEADER_BYTES {
+            file.write_all_at(0, &[&Header::encode(master, HEADER_BYTES, false)])?;
         }
-        let (mut table, mut end) = parse(&bytes, master, |_| true)?;
-        if !is_wrapped_by(&bytes, master) {
-            let new = encode(table.records(), master);
-            let (new_table, new_end) = parse(&new, master, |_| true)?;
-            assert_eq!(new_table.live(), table.live(), "a new master key wraps every key");
-            if rewrap::replace(disk, path, &*file, &new)? {
-                (bytes, table, end) = (new, new_table, new_end);
+        let mut reader = Reader::of(Content::File(Arc::clone(&file)), master)?;
+        if reader.continues() {
+            return Err(KeyError::InParts);
+        }
+        if !reader.master.is(master) {
+            if rewrap::replace(disk, path, &*file, &reader, master)? {
+                reader = Reader::of(Content::File(Arc::clone(&file)), master)?;
                 tracing::info!(?path, "the new master key is in use");
             } else {
-                let old = master.all().find(|key| is_wrapped_by(&bytes, key)).cloned();
-                *master =
-                    master.all().cloned().fold(old.expect("it has opened the file"), Master::or);
+                *master = master.all().cloned().fold(reader.master.clone(), Master::or);
                 tracing::error!(
                     ?path,
                     "the disk is full, so the old master key stays in use; free some space, and start the node again"
                 );
             }
         }
-        // After a failed sync, the system may show keys or zeroes that it will never write by itself.
-        file.write_all_at(0, &[&bytes[..end as usize]])?;
-        let mut file = Self { file, end, failure: None };
-        file.cut_back()?;
-        file.mark();
-        disk.sync_dir(Path::new(""))?;
-        Ok((file, table))
+        Ok((Self { file, end: HEADER_BYTES, failure: None }, reader))
     }
 
-    /// Appends records durably, and returns the end of each.
+    /// Gives each record to `take`, removes a torn end, and makes the rest durable.
+    pub(super) fn recover(
+        &mut self,
+        reader: &Reader,
+        mut take: impl FnMut(&Stored),
+    ) -> Result<(), KeyError> {
+        // After a failed sync, the system may show keys or zeroes that it will never write by itself.
+        for stored in reader.all() {
+            let stored = stored?;
+            self.end = stored.place.end;
+            if stored.kind == Kind::Erased {
+                self.overwrite(self.end)?;
+            }
+            take(&stored);
+        }
+        let file = &*self.file;
+        each_chunk(file, reader.mark()..self.end, |at, bytes| file.write_all_at(at, &[bytes]))?;
+        self.cut_back()?;
+        self.mark();
+        reader.set_end(self.end);
+        Ok(())
+    }
+
+    /// Appends records durably, and returns the place of each.
     pub(super) fn append(
         &mut self,
         records: &[Record],
         master: &Master,
-    ) -> Result<Vec<u64>, KeyError> {
+    ) -> Result<Vec<Range<u64>>, KeyError> {
         if let Some(error) = &self.failure {
             return Err(KeyError::SyncFailed(Arc::clone(error)));
         }
         let mut bytes = Vec::new();
-        let mut ends = Vec::with_capacity(records.len());
+        let mut places = Vec::with_capacity(records.len());
         for record in records {
+            let start = self.end + bytes.len() as u64;
             record.encode(master, &mut bytes);
-            ends.push(self.end + bytes.len() as u64);
+            places.push(start..self.end + bytes.len() as u64);
         }
-        let Some(&end) = ends.last() else { return Ok(ends) };
+        let Some(&Range { end, .. }) = places.last() else { return Ok(places) };
         if let Err(error) = self.file.write_all_at(self.end, &[&bytes]) {
             // A key that stayed here would never be destroyed.
             if let Err(KeyError::Disk(error)) = self.cut_back() {
@@ -100,22 +146,24 @@ impl KeyFile {
         self.sync()?;
         self.end = end;
         self.mark();
-        Ok(ends)
+        Ok(places)
     }
 
     /// Overwrites the secrets of the records that end at these offsets, durably.
     pub(super) fn erase(&mut self, ends: &[u64]) -> Result<(), KeyError> {
-        for end in ends {
-            self.file.write_all_at(end - WRAPPED_BYTES as u64, &[&[0; WRAPPED_BYTES]])?;
-        }
+        ends.iter().try_for_each(|end| self.overwrite(*end))?;
         if ends.is_empty() { Ok(()) } else { self.sync() }
+    }
+
+    fn overwrite(&self, end: u64) -> io::Result<()> {
+        write_zeroes(&*self.file, end - WRAPPED_BYTES as u64..end)
     }
 
     /// Overwrites and removes everything after the last record, and syncs.
     fn cut_back(&mut self) -> Result<(), KeyError> {
-        let rest = self.file.len()? - self.end;
-        if rest > 0 {
-            self.file.write_all_at(self.end, &[&vec![0; rest as usize]])?;
+        let rest = self.end..self.file.len()?;
+        if !rest.is_empty() {
+            write_zeroes(&*self.file, rest)?;
             self.sync()?;
             self.file.set_len(self.end)?;
         }
@@ -142,11 +190,6 @@ pub(super) fn has_records(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Returns true if the header of a file names this very key, and not one of its others.
-fn is_wrapped_by(bytes: &[u8], master: &Master) -> bool {
-    bytes.get(1..MARK_AT as usize) == Some(&master.derive::<16>(Purpose::Recognise, &[]))
-}
-
 /// Refuses a master key that would not open a file. Reads only the header.
 pub(super) fn check_master(disk: &dyn Disk, path: &Path, master: &Master) -> Result<(), KeyError> {
     if !has_records(disk, path)? {
@@ -154,74 +197,34 @@ pub(super) fn check_master(disk: &dyn Disk, path: &Path, master: &Master) -> Res
     }
     let mut header = [0; HEADER_BYTES as usize];
     disk.open(path, OpenMode::Read)?.read_exact_at(0, &mut header)?;
-    master.all().any(|key| is_wrapped_by(&header, key)).then_some(()).ok_or(KeyError::WrongMaster)
+    Header::decode(&header, master).map(drop)
 }
 
-/// Returns the content of a file with these records.
-pub(super) fn encode(records: impl Iterator<Item = Record>, master: &Master) -> Vec<u8> {
-    let known_by: [u8; 16] = master.derive(Purpose::Recognise, &[]);
-    let mut bytes = [&[VERSION][..], &known_by, &[0; 8]].concat();
-    records.for_each(|record| record.encode(master, &mut bytes));
-    let mark = (bytes.len() as u64).to_le_bytes();
-    bytes[MARK_AT as usize..HEADER_BYTES as usize].copy_from_slice(&mark);
-    bytes
+/// Returns the path of a temporary file that belongs to the one at `path`.
+pub(super) fn beside(path: &Path, purpose: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{purpose}"));
+    name.into()
 }
 
-/// Decodes the content of a file. If a node was destroying a key in it, it may look damaged.
-pub(super) fn read(bytes: &[u8], master: &Master) -> Result<Table, KeyError> {
-    Ok(parse(bytes, master, |_| true)?.0)
+fn chunks(Range { start, end }: Range<u64>) -> impl Iterator<Item = (u64, usize)> {
+    (start..end).step_by(PASS_BYTES).map(move |at| (at, PASS_BYTES.min((end - at) as usize)))
 }
 
-pub(super) fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
-    // The mark is read before the length, because a node may be appending.
-    let header = file.len()?.min(HEADER_BYTES) as usize;
-    let mut bytes = vec![0; header];
-    file.read_exact_at(0, &mut bytes)?;
-    bytes.resize(header.max(file.len()? as usize), 0);
-    file.read_exact_at(header as u64, &mut bytes[header..])?;
-    Ok(bytes)
+/// Reads a range of a file, and gives `take` each piece with its offset.
+pub(super) fn each_chunk(
+    file: &dyn DiskFile,
+    range: Range<u64>,
+    mut take: impl FnMut(u64, &[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    chunks(range).try_for_each(|(at, len)| {
+        bytes.resize(len, 0);
+        file.read_exact_at(at, &mut bytes)?;
+        take(at, &bytes)
+    })
 }
 
-/// Returns the graves and the wanted keys, and the end of the last record.
-pub(super) fn parse(
-    bytes: &[u8],
-    master: &Master,
-    is_wanted: impl Fn(&Record) -> bool,
-) -> Result<(Table, u64), KeyError> {
-    let mut reader = SliceReader::new(bytes);
-    if reader.byte("version")? != VERSION {
-        return Err(KeyError::Damaged { at: 0 });
-    }
-    reader.array::<16>("header")?;
-    let master = master.all().find(|key| is_wrapped_by(bytes, key)).ok_or(KeyError::WrongMaster)?;
-    let mark = u64::from_le_bytes(reader.array("mark")?);
-    let mut found = Vec::new();
-    let mut at = HEADER_BYTES;
-    while let Ok(decoded) = Record::decode(&mut reader, master) {
-        let start = std::mem::replace(&mut at, (bytes.len() - reader.rest().len()) as u64);
-        match decoded {
-            Decoded::Whole(key) if key.secret.is_some() && !is_wanted(&key) => {}
-            _ => found.push((decoded, start..at)),
-        }
-    }
-    let buried: BTreeSet<_> = found
-        .iter()
-        .filter_map(|(decoded, _)| match decoded {
-            Decoded::Whole(Record { name, secret: None }) => Some(name.id),
-            _ => None,
-        })
-        .collect();
-    let mut table = Table::default();
-    for (decoded, Range { start, end }) in found {
-        match decoded {
-            Decoded::Whole(record) => table.insert(record, end),
-            Decoded::Erased(name) if buried.contains(&name.id) => {}
-            Decoded::Torn(name) if buried.contains(&name.id) => table.doom(name, end),
-            Decoded::Erased(_) | Decoded::Torn(_) => {
-                at = start;
-                break;
-            }
-        }
-    }
-    if at < mark { Err(KeyError::Damaged { at }) } else { Ok((table, at)) }
+pub(super) fn write_zeroes(file: &dyn DiskFile, range: Range<u64>) -> io::Result<()> {
+    chunks(range).try_for_each(|(at, len)| file.write_all_at(at, &[&vec![0; len]]))
 }

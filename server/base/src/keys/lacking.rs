@@ -8,8 +8,9 @@ use anabranch_core::{Command, DecodeError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::record::SubjectHash;
 use super::table::Table;
-use super::{KeyError, Keys, Master, Name, file, names_in, streams_that_may_forget};
+use super::{KeyError, Keys, Name, Reader, names_in, streams_that_may_forget};
 
 /// Names of such keys.
 #[derive(Default)]
@@ -25,7 +26,7 @@ impl Lacking {
         for placed in command.bundles() {
             let mut names = names_in(&placed.bundle);
             if let Some(keys) = keys {
-                names.retain(|name| keys.table.read().misses(name));
+                names.retain(|name| keys.table.misses(name));
             } else {
                 let streams = streams_that_may_forget(&placed.bundle).into_iter();
                 let subjects = streams.filter_map(|stream| stream.strip_prefix(STREAM_PREFIX));
@@ -37,16 +38,23 @@ impl Lacking {
 
     /// Returns the subjects whose events cannot be read with `keys`.
     pub fn subjects(&self, keys: Option<&Keys>) -> BTreeSet<Arc<str>> {
-        self.prune(keys.map(|keys| keys.table.read()).as_deref());
+        self.prune(keys.map(|keys| &keys.table));
         self.names.lock().iter().map(|name| Arc::clone(&name.subject)).collect()
     }
 
-    /// Removes the keys that the content of a file has.
+    /// Removes the keys that a file has, and those of the subjects that it knows to be forgotten.
     ///
     /// # Errors
-    /// As [`Keys::open`].
-    pub fn find_in(&self, saved: &[u8], master: &Master) -> Result<(), KeyError> {
-        file::read(saved, master).map(|table| self.prune(Some(&table)))
+    /// [`KeyError::Damaged`], [`KeyError::Disk`].
+    pub fn find_in(&self, saved: &Reader) -> Result<(), KeyError> {
+        let mut names = self.names.lock();
+        let mut ids = BTreeSet::from_iter(names.iter().map(|name| name.id));
+        for stored in saved.all() {
+            ids.remove(&stored?.record.name.id);
+        }
+        names
+            .retain(|it| ids.contains(&it.id) && !saved.is_forgotten(SubjectHash::of(&it.subject)));
+        Ok(())
     }
 
     pub(super) fn add(&self, names: impl IntoIterator<Item = Name>) {

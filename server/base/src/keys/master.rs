@@ -54,6 +54,11 @@ impl Master {
         self
     }
 
+    /// Returns true if both wrap with the same key.
+    pub(super) fn is(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+
     /// Yields the keys that unwrap, this one first.
     pub(super) fn all(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.others)

@@ -9,12 +9,16 @@
 //! durable as their events, without a quorum of their own.
 
 pub mod at_rest;
+mod catalog;
 mod file;
+mod index;
 mod lacking;
 mod master;
 mod payload;
+mod reader;
 mod record;
 mod rewrap;
+mod run;
 mod saved;
 mod table;
 #[cfg(test)]
@@ -23,34 +27,63 @@ mod tests;
 pub use lacking::Lacking;
 pub use master::{Master, MasterSource, parse_keys};
 pub use payload::{Plain, may_be_encrypted, names_in, plain};
+pub use reader::Reader;
 pub use record::Name;
-pub use saved::{Saved, SavedError, SavedObject};
+pub use saved::{Saved, SavedError, SavedObject, part_name};
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::subject::STREAM_PREFIX;
 use anabranch_core::{Bundle, Command, DecodeError};
-use anabranch_log::disk::{Disk, OpenMode};
+use anabranch_log::disk::Disk;
 use bytes::Bytes;
 use memchr::memmem;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use crate::env::{Seeds, blocking};
 use file::KeyFile;
-use record::Record;
+use index::{Index, Pace};
+use reader::{Kind, Stored};
+use record::{Record, SubjectHash};
 use table::Table;
 
 /// Name of the file in the data folder.
 pub const FILE: &str = "keys";
-/// Number of keys at which a node makes no more. All of them are in memory. Graves do not count.
-const KEYS_MAX: usize = 4_000_000;
+/// Number of records that are copied with one sync.
+const COPIED_AT_ONCE: usize = 16 * 1024;
 /// Pause before keys are destroyed again, after a try that failed.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Pause after a merge of the index has failed. Each try may fill the disk for a moment.
+const MERGE_RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// Sizes of the memory for keys, and of the parts of their saved copy. No result depends on them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sizes {
+    /// Numbers that an index gathers before it writes them.
+    recent: usize,
+    /// Records in the cache.
+    cached: usize,
+    part_bytes: u64,
+}
+
+impl Sizes {
+    /// Sizes that a few keys exceed, for tests and simulations.
+    pub const TINY: Self = Self { recent: 6, cached: 2, part_bytes: 400 };
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Self { recent: 64 * 1024, cached: 16 * 1024, part_bytes: 8 * 1024 * 1024 }
+    }
+}
 
 /// Reason why keys cannot be read, made or stored.
 #[derive(Debug, thiserror::Error)]
@@ -73,9 +106,14 @@ pub enum KeyError {
     /// Another node has sent something else than keys.
     #[error("the keys cannot be decoded: {0}")]
     Undecodable(#[from] DecodeError),
-    /// The node holds as many keys as it may.
-    #[error("this node holds {KEYS_MAX} keys, and makes no more")]
-    TooMany,
+    /// The file is the first of several parts, so it cannot be changed by itself.
+    #[error(
+        "this file is only the first part of a saved copy of keys; `anabranch keys restore` reads all parts"
+    )]
+    InParts,
+    /// The file or its index has failed after the start. The node must stop.
+    #[error("cannot look up the key of a subject: {0}")]
+    Unreadable(Arc<str>),
     /// The disk has refused. Another try may succeed.
     #[error("cannot use the file of keys")]
     Disk(#[from] io::Error),
@@ -106,37 +144,53 @@ fn streams_that_may_forget(bundle: &Bundle) -> Vec<&str> {
         .collect()
 }
 
-/// The keys that a node holds. Methods that write wait for the disk.
+/// The keys that a node holds. Methods may read the disk, and those that write wait for a sync.
 pub struct Keys {
     master: Master,
     seeds: Arc<dyn Seeds>,
-    /// Lock order: the file, then the table. The table is never locked while the disk works.
+    disk: Arc<dyn Disk>,
+    sizes: Sizes,
+    /// Look-ups do not need this lock.
     file: Mutex<KeyFile>,
-    table: RwLock<Table>,
+    table: Table,
     /// Notified when keys are to be destroyed, and when a write has failed.
     changed: Notify,
+    /// Notified when the index is to be merged.
+    grown: Notify,
     lacking: Arc<Lacking>,
 }
 
 impl Keys {
-    /// Opens a file of keys at the root of `disk`, or creates it. If one of the master's other keys wraps the file, wraps it
-    /// again.
+    /// Opens a file of keys at the root of `disk`, or creates it. Reads all of it, to build the index. If one of the
+    /// master's other keys wraps the file, wraps it again.
     ///
     /// # Errors
-    /// [`KeyError::WrongMaster`] and [`KeyError::Damaged`] leave the file as it is.
+    /// [`KeyError::WrongMaster`], [`KeyError::Damaged`] and [`KeyError::InParts`] leave the file as it is.
     pub fn open(
-        disk: &dyn Disk,
+        disk: Arc<dyn Disk>,
         path: &Path,
         mut master: Master,
         seeds: Arc<dyn Seeds>,
+        sizes: Sizes,
     ) -> Result<Self, KeyError> {
-        let (file, table) = KeyFile::open(disk, path, &mut master)?;
+        let (mut file, reader) = KeyFile::open(&*disk, path, &mut master)?;
+        let index = Index::new(Arc::clone(&disk), file::beside(path, "index"), sizes.recent);
+        let table = Table::new(reader, index, sizes.cached);
+        file.recover(&table.reader, |stored| {
+            if table.insert(stored) {
+                table.index.try_to_merge(Pace::Filling);
+            }
+        })?;
+        disk.sync_dir(Path::new(""))?;
         Ok(Self {
             master,
             seeds,
+            disk,
+            sizes,
             file: Mutex::new(file),
-            table: RwLock::new(table),
+            table,
             changed: Notify::new(),
+            grown: Notify::new(),
             lacking: Arc::default(),
         })
     }
@@ -149,11 +203,12 @@ impl Keys {
         disk: Arc<dyn Disk>,
         source: Option<&MasterSource>,
         seeds: Arc<dyn Seeds>,
+        sizes: Sizes,
     ) -> Result<Option<Arc<Self>>, KeyError> {
         let path = Path::new(FILE);
         let Some(source) = source else { return Self::check_master(&*disk, None).map(|()| None) };
         let master = source.read().await?;
-        blocking(move || Ok(Some(Arc::new(Self::open(&*disk, path, master, seeds)?)))).await
+        blocking(move || Ok(Some(Arc::new(Self::open(disk, path, master, seeds, sizes)?)))).await
     }
 
     /// Checks that a node would start with this master key, or without one. The node may be running.
@@ -168,58 +223,55 @@ impl Keys {
         }
     }
 
-    /// Adds the keys and graves of the file `from` to the file `to`. A node may be using `from`, but not `to`.
-    /// Returns the number of keys that `to` then holds.
+    /// Adds the keys and graves of another file, and destroys the keys of forgotten subjects. Returns the number of keys
+    /// that are then held. It must not run beside [`keep_up`](Self::keep_up).
     ///
     /// # Errors
-    /// As [`open`](Self::open), for both files.
-    pub fn copy(
-        from: (&dyn Disk, &Path),
-        to: (&dyn Disk, &Path),
-        master: Master,
-        seeds: Arc<dyn Seeds>,
-    ) -> Result<usize, KeyError> {
-        Self::restore(&file::content(&*from.0.open(from.1, OpenMode::Read)?)?, to, master, seeds)
-    }
-
-    /// Does as [`copy`](Self::copy), from the content of a file.
-    pub fn restore(
-        from: &[u8],
-        to: (&dyn Disk, &Path),
-        master: Master,
-        seeds: Arc<dyn Seeds>,
-    ) -> Result<usize, KeyError> {
-        let records = file::read(from, &master)?.records().collect();
-        let keys = Self::open(to.0, to.1, master, seeds)?;
-        keys.store(&mut keys.file.lock(), records)?;
-        keys.destroy()?;
-        Ok(keys.table.read().live())
+    /// [`KeyError`], for either file. Some of the records may be stored then.
+    pub fn add(&self, from: &Reader) -> Result<usize, KeyError> {
+        let mut all = from.all().map(|stored| stored.map(|stored| stored.record)).peekable();
+        while all.peek().is_some() {
+            self.table.index.try_to_merge(Pace::Alternating);
+            let records = all.by_ref().take(COPIED_AT_ONCE).collect::<Result<_, _>>()?;
+            let mut file = self.file.lock();
+            self.append(&mut file, self.news(records)?)?;
+        }
+        self.destroy()?;
+        Ok(self.table.keys())
     }
 
     /// Returns true if this node knows that the subject is forgotten.
     pub fn is_forgotten(&self, subject: &str) -> bool {
-        self.table.read().is_forgotten(subject)
+        self.table.is_forgotten(subject)
     }
-    /// Returns true if this node has neither the key nor its grave.
+    /// Returns true if this node finds neither the key nor its grave.
     pub fn lacks(&self, name: &Name) -> bool {
-        !self.table.read().has(name.id)
+        !self.table.has(name.id).unwrap_or(false)
     }
-    /// Returns the number of a stream's keys that are destroyed; `None` if it never had a key.
-    pub fn graves_of(&self, stream: &str) -> Option<u64> {
-        self.table.read().graves_of(stream)
+    /// Returns `None` if a stream never had a key. Otherwise, the number rises whenever one of its subjects is forgotten,
+    /// and sometimes for another subject. It begins at 0 with each start.
+    pub fn erasures_of(&self, stream: &str) -> Option<u64> {
+        self.table.erasures_of(stream)
     }
     /// Returns the first `limit` streams, by name, for which a subject has or had a key.
-    pub fn streams_of(&self, subject: &str, limit: usize) -> Vec<String> {
-        self.table.read().streams_of(subject, limit)
+    ///
+    /// # Errors
+    /// [`KeyError::Unreadable`].
+    pub fn streams_of(&self, subject: &str, limit: usize) -> Result<Vec<String>, KeyError> {
+        self.table.streams_of(subject, limit)
     }
 
     /// Returns wrapped keys or graves for another node, as far as this one has them. Adds up to `ahead` keys that
     /// came after these, because the next events are likely to need them.
-    pub fn wrapped(&self, names: &BTreeSet<Name>, ahead: usize) -> Bytes {
-        let records = self.table.read().find(names, ahead);
+    ///
+    /// # Errors
+    /// [`KeyError::Unreadable`]. The events must not be sent then.
+    pub fn wrapped(&self, names: &BTreeSet<Name>, ahead: usize) -> Result<Bytes, KeyError> {
         let mut out = Vec::new();
-        records.iter().for_each(|record| record.encode(&self.master, &mut out));
-        out.into()
+        for record in self.table.find(names, ahead)? {
+            record.encode(&self.master, &mut out);
+        }
+        Ok(out.into())
     }
 
     /// Stores the result of [`wrapped`](Self::wrapped) durably.
@@ -227,24 +279,52 @@ impl Keys {
     /// # Errors
     /// [`KeyError`]; none of the keys counts as stored then.
     pub fn take(&self, wrapped: &[u8]) -> Result<(), KeyError> {
-        let mut records = Record::decode_all(wrapped, &self.master)?;
-        records.retain(|record| self.table.read().is_news(record));
-        if records.is_empty() { Ok(()) } else { self.store(&mut self.file.lock(), records) }
+        let records = self.news(Record::decode_all(wrapped, &self.master)?)?;
+        if records.is_empty() {
+            return Ok(());
+        }
+        let mut file = self.file.lock();
+        // Another call may have stored them while this one waited for the file.
+        self.append(&mut file, self.news(records)?)
     }
 
-    fn store(&self, file: &mut KeyFile, mut records: Vec<Record>) -> Result<(), KeyError> {
-        let mut ids = BTreeSet::new();
-        records.retain_mut(|record| {
-            let table = self.table.read();
-            record.secret.take_if(|_| table.is_forgotten(&record.name.subject));
-            table.is_news(record) && ids.insert(record.name.id)
-        });
-        let stored = file.append(&records, &self.master).map(|ends| {
-            let mut table = self.table.write();
-            records.into_iter().zip(ends).for_each(|(record, end)| table.insert(record, end));
-        });
-        self.changed.notify_one();
-        stored
+    /// Returns the records that would change the table, each once.
+    fn news(&self, records: Vec<Record>) -> Result<Vec<Record>, KeyError> {
+        let (mut news, mut seen) = (Vec::new(), BTreeSet::new());
+        for record in records {
+            if self.table.is_news(&record)?
+                && seen.insert((record.name.id, record.secret.is_some()))
+            {
+                news.push(record);
+            }
+        }
+        Ok(news)
+    }
+
+    /// Stores records durably. A key of a forgotten subject becomes a grave.
+    fn append(&self, file: &mut KeyFile, mut records: Vec<Record>) -> Result<(), KeyError> {
+        for Record { name, secret } in &mut records {
+            secret.take_if(|_| self.table.is_forgotten(&name.subject));
+        }
+        let places = self.write(file, &records).inspect_err(|_| self.changed.notify_one())?;
+        // No look-up may find a grave whose subject is not forgotten.
+        for grave in records.iter().filter(|record| record.secret.is_none()) {
+            self.bury(SubjectHash::of(&grave.name.subject));
+        }
+        for (record, place) in records.into_iter().zip(places) {
+            let subject = SubjectHash::of(&record.name.subject);
+            let kind = if record.secret.is_some() { Kind::Key } else { Kind::Grave };
+            if self.table.insert_new(Stored { record, subject, kind, place }) {
+                self.grown.notify_one();
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&self, file: &mut KeyFile, records: &[Record]) -> Result<Vec<Range<u64>>, KeyError> {
+        let places = file.append(records, &self.master)?;
+        places.last().inspect(|last| self.table.reader.set_end(last.end));
+        Ok(places)
     }
 
     /// Forgets the subjects that an accepted command forgets.
@@ -263,29 +343,45 @@ impl Keys {
     /// [`destroy`](Self::destroy) takes them off the disk.
     pub fn forget<'a>(&self, streams: impl IntoIterator<Item = &'a str>) {
         for subject in streams.into_iter().filter_map(|stream| stream.strip_prefix(STREAM_PREFIX)) {
-            self.table.write().forget(subject);
-            self.changed.notify_one();
+            self.bury(SubjectHash::of(subject));
         }
+    }
+
+    fn bury(&self, subject: SubjectHash) {
+        self.table.forget(subject);
+        self.changed.notify_one();
     }
 
     /// Overwrites the keys of all forgotten subjects on disk.
     ///
     /// # Errors
-    /// [`KeyError::Disk`], [`KeyError::SyncFailed`].
+    /// [`KeyError::Disk`], [`KeyError::SyncFailed`], [`KeyError::Unreadable`].
     pub fn destroy(&self) -> Result<(), KeyError> {
         let mut file = self.file.lock();
-        let (graves, ends): (Vec<_>, Vec<_>) = self.table.read().doomed().unzip();
+        let (subjects, keys) = self.table.doomed()?;
+        let (graves, ends): (Vec<_>, Vec<_>) =
+            keys.into_iter().map(|key| (key.record, key.place.end)).unzip();
         // The graves come first. Without one, a key that is overwritten counts as damage.
-        file.append(&graves, &self.master)?;
+        self.write(&mut file, &graves)?;
         file.erase(&ends)?;
-        self.table.write().destroyed(ends.len());
+        self.table.destroyed(&subjects, ends.len());
         Ok(())
     }
 
-    /// Destroys keys as their subjects are forgotten. Returns only when the file cannot be written any more.
-    pub async fn keep_destroying(self: Arc<Self>) -> KeyError {
+    /// Destroys keys as their subjects are forgotten, and merges the index as it grows. Returns only when the file
+    /// cannot be written or read any more.
+    pub async fn keep_up(self: Arc<Self>) -> KeyError {
+        tokio::select! {
+            biased;
+            error = self.table.failure() => error,
+            error = self.keep_destroying() => error,
+            never = self.keep_merging() => match never {},
+        }
+    }
+
+    async fn keep_destroying(self: &Arc<Self>) -> KeyError {
         loop {
-            let keys = Arc::clone(&self);
+            let keys = Arc::clone(self);
             match blocking(move || keys.destroy()).await {
                 Ok(()) => self.changed.notified().await,
                 Err(KeyError::Disk(error)) => {
@@ -293,6 +389,22 @@ impl Keys {
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
                 Err(error) => return error,
+            }
+        }
+    }
+
+    async fn keep_merging(self: &Arc<Self>) -> Infallible {
+        let ended = CancellationToken::new();
+        let _ends = ended.clone().drop_guard();
+        loop {
+            let (keys, ended) = (Arc::clone(self), ended.clone());
+            let merge = move || keys.table.index.merge(Pace::Background, &|| !ended.is_cancelled());
+            match blocking(merge).await {
+                Ok(()) => self.grown.notified().await,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot write the index of subject keys, so it takes memory; retrying");
+                    tokio::time::sleep(MERGE_RETRY_AFTER).await;
+                }
             }
         }
     }

@@ -17,7 +17,7 @@ use memchr::memmem;
 use ring::aead::NONCE_LEN;
 
 use super::record::{KeyId, Name, Record, decrypt, encrypt};
-use super::{KEYS_MAX, KeyError, Keys};
+use super::{KeyError, Keys};
 
 /// The payload of an event, as readers get it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub fn plain(keys: Option<&Arc<Keys>>, event: &EventView) -> Result<Plain, Store
     };
     let missing = || StoreError::KeyMissing { subject: subject.to_string() };
     let keys = keys.ok_or_else(missing)?;
-    let secret = keys.table.read().secret(id);
+    let secret = keys.table.secret(id).map_err(|_| missing())?;
     match secret.and_then(|secret| decrypt(&secret, nonce, encrypted)) {
         Some(payload) => Ok(Plain::Decrypted(payload.into())),
         None if keys.is_forgotten(&subject) => Ok(Plain::Forgotten),
@@ -96,7 +96,10 @@ fn parts(payload: &[u8]) -> Option<(KeyId, [u8; NONCE_LEN], &[u8])> {
 
 impl Keys {
     /// Returns the [`wrapped`](Self::wrapped) keys that the events of encoded commands need.
-    pub fn wrapped_for(&self, commands: impl Iterator<Item = Bytes>) -> Bytes {
+    ///
+    /// # Errors
+    /// [`KeyError::Unreadable`].
+    pub fn wrapped_for(&self, commands: impl Iterator<Item = Bytes>) -> Result<Bytes, KeyError> {
         let mut names = BTreeSet::new();
         for command in commands.filter_map(|bytes| Command::decode(bytes).ok()) {
             names.extend(command.bundles().iter().flat_map(|placed| names_in(&placed.bundle)));
@@ -114,13 +117,16 @@ impl Keys {
     /// a forgotten subject gets a key that is never stored.
     ///
     /// # Errors
-    /// A new key cannot be stored. The events are unchanged then.
+    /// A key cannot be stored or read. The events must not be appended then.
     pub fn encrypt(&self, events: &mut [Event]) -> Result<(), KeyError> {
         self.make_keys(events)?;
         for event in events {
             let Some(subject) = event.subject() else { continue };
-            let key = self.table.read().key_for(subject, &event.stream);
-            let (id, secret) = key.unwrap_or_else(|| (self.random(), self.random()));
+            let (id, secret) = match self.table.key_for(subject, &event.stream)? {
+                Some(key) => key,
+                None if self.is_forgotten(subject) => (self.random(), self.random()),
+                None => return Err(self.table.fail("the index has lost a stored key".into())),
+            };
             let nonce: [u8; NONCE_LEN] = self.random();
             let mut payload = [ENCRYPTED, &id, &nonce].concat();
             payload.reserve_exact(event.payload.len() + ring::aead::MAX_TAG_LEN);
@@ -131,27 +137,25 @@ impl Keys {
     }
 
     fn make_keys(&self, events: &[Event]) -> Result<(), KeyError> {
-        let needs_key = |(subject, stream): &(&str, &str)| {
-            let table = self.table.read();
-            table.key_for(subject, stream).is_none() && !table.is_forgotten(subject)
-        };
         let named =
             events.iter().filter_map(|event| Some((event.subject()?, event.stream.as_str())));
-        let mut wanted: BTreeSet<_> = named.filter(needs_key).collect();
-        if wanted.is_empty() {
-            return Ok(());
+        let (mut file, mut keys) = (None, Vec::new());
+        for (subject, stream) in BTreeSet::from_iter(named) {
+            let needs_key = || {
+                let key = self.table.key_for(subject, stream);
+                key.map(|key| key.is_none() && !self.is_forgotten(subject))
+            };
+            if file.is_none() && needs_key()? {
+                // Another append may make the key while this one waits for the file.
+                file = Some(self.file.lock());
+            }
+            if file.is_some() && needs_key()? {
+                let name =
+                    Name { subject: subject.into(), stream: stream.into(), id: self.random() };
+                keys.push(Record { name, secret: Some(self.random()) });
+            }
         }
-        let mut file = self.file.lock();
-        // Another append may have made them while this one waited for the file.
-        wanted.retain(needs_key);
-        if self.table.read().live() + wanted.len() > KEYS_MAX {
-            return Err(KeyError::TooMany);
-        }
-        let key = |(subject, stream): (&str, &str)| Record {
-            name: Name { subject: subject.into(), stream: stream.into(), id: self.random() },
-            secret: Some(self.random()),
-        };
-        self.store(&mut file, wanted.into_iter().map(key).collect())
+        file.map_or(Ok(()), |mut file| self.append(&mut file, keys))
     }
 
     fn random<const N: usize>(&self) -> [u8; N] {

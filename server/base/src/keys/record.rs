@@ -22,6 +22,30 @@ pub(super) const WRAPPED_BYTES: usize = 48;
 pub(super) type KeyId = [u8; 16];
 pub(super) type Secret = [u8; 32];
 
+/// Stands for a subject in memory and in indexes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct SubjectHash(pub(super) u128);
+
+impl SubjectHash {
+    pub(super) fn of(subject: &str) -> Self {
+        Self(hash(1, subject.as_bytes()))
+    }
+}
+
+pub(super) fn hash_of_stream(stream: &str) -> u128 {
+    hash(2, stream.as_bytes())
+}
+
+pub(super) fn hash_of_id(id: KeyId) -> u128 {
+    hash(3, &id)
+}
+
+/// Users choose the names. So the hash is a cryptographic one.
+fn hash(kind: u8, bytes: &[u8]) -> u128 {
+    let hash = blake3::keyed_hash(&[kind; 32], bytes);
+    u128::from_le_bytes(hash.as_bytes().as_chunks().0[0])
+}
+
 /// The public part of a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
@@ -84,6 +108,33 @@ pub(super) enum Decoded {
     Erased(Name),
     /// A key whose secret is partly written, partly erased, or damaged.
     Torn(Name),
+}
+
+impl Decoded {
+    pub(super) fn name(&self) -> &Name {
+        let (Self::Whole(Record { name, .. }) | Self::Erased(name) | Self::Torn(name)) = self;
+        name
+    }
+}
+
+/// The outline of a record that is not checked yet.
+#[derive(Clone, Copy)]
+pub(super) struct Frame {
+    pub(super) bytes: usize,
+    pub(super) is_key: bool,
+}
+
+impl Frame {
+    /// Returns the frame of the first record.
+    pub(super) fn of(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut reader = SliceReader::new(bytes);
+        reader.take("version and id of a key", 1 + size_of::<KeyId>())?;
+        reader.slice("subject")?;
+        reader.slice("stream")?;
+        let is_key = reader.byte("kind of a key")? != 0;
+        reader.take("end of a key", 16 + if is_key { WRAPPED_BYTES } else { 0 })?;
+        Ok(Self { bytes: bytes.len() - reader.rest().len(), is_key })
+    }
 }
 
 impl Record {

@@ -1,30 +1,42 @@
-//! A copy of keys that is replaced as a whole, as an object store requires. It has the format of a node's file.
+//! A copy of keys whose files are replaced as a whole, as an object store requires.
+//!
+//! It consists of parts in the format of a node's file: `NAME`, `NAME.1`, and so on. New records go into the last part.
+//! The header of each other part says that the copy continues, so a missing part is an error. Every write names the
+//! version that it replaces, so two writers lose nothing of each other.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
-use anabranch_backup::{Place, Version};
-use anabranch_log::disk::{Disk, OpenMode};
-use bytes::Bytes;
-use parking_lot::RwLock;
+use anabranch_backup::{Error, Place, Version};
+use anabranch_core::format::{Feature, Format};
+use anabranch_log::disk::Disk;
 
-use super::table::Table;
-use super::{FILE, KeyError, Keys, Master, file};
+use super::catalog::Catalog;
+use super::file::{HEADER_BYTES, Header, beside};
+use super::index::{Index, Pace};
+use super::reader::{Content, Kind, PASS_BYTES, Reader};
+use super::record::{Record, SubjectHash};
+use super::{FILE, KeyError, Keys, Master, Sizes};
 
-/// Largest object that is read. S3 takes no larger one in one write.
+/// Largest part that is read. S3 takes no larger object in one write.
 const BYTES_MAX: u64 = 5 << 30;
+/// Size of the first part while release 0.3.0, which knows no parts, may have to read the copy. That release makes at
+/// most 4 million keys.
+const UNSPLIT_BYTES: u64 = 1 << 30;
 
 /// Reason why keys were not saved or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SavedError {
     /// The store failed.
     #[error(transparent)]
-    Store(#[from] anabranch_backup::Error),
+    Store(#[from] Error),
     /// The keys or their copy cannot be read.
     #[error(transparent)]
     Keys(#[from] KeyError),
 }
 
-/// An object with keys. It need not exist yet.
+/// A copy of keys in an object store or a folder. It need not exist yet.
 pub struct SavedObject {
     /// Place that holds it.
     pub place: Place,
@@ -32,110 +44,252 @@ pub struct SavedObject {
     pub name: String,
 }
 
-/// Outcome of saving.
-#[derive(Clone)]
+/// Memory of a writer, from one saving to the next.
+#[derive(Default)]
 pub struct Saved {
-    /// Number of keys in the object.
-    pub keys: usize,
-    changes: usize,
-    version: Version,
+    known: Option<Known>,
+    has_succeeded: bool,
+}
+
+/// The copy, as its writer last saw it.
+struct Known {
+    catalog: Catalog,
+    /// Number of keys in each part. There is at least one part, though it may not exist yet.
+    keys: Vec<usize>,
+    /// Version and size of the last part.
+    version: Option<Version>,
+    last_bytes: u64,
+    /// Offset in the node's file up to which all records are in the copy.
+    copied: u64,
+}
+
+/// The keys that are to be saved.
+struct Source<'a> {
+    reader: &'a Reader,
+    master: &'a Master,
+    /// Folder for the index of the catalog.
+    disk: &'a Arc<dyn Disk>,
+    sizes: Sizes,
+    format: Format,
+}
+
+/// Returns the name of a part of a saved copy. They count from 0.
+pub fn part_name(name: &str, nth: usize) -> String {
+    if nth == 0 { name.to_owned() } else { format!("{name}.{nth}") }
+}
+
+impl Saved {
+    /// Returns true once the keys were saved.
+    pub fn has_succeeded(&self) -> bool {
+        self.has_succeeded
+    }
 }
 
 impl SavedObject {
-    /// Returns its content.
-    pub async fn read(&self) -> Result<Bytes, SavedError> {
-        Ok(self.place.get(&self.name, BYTES_MAX).await?)
+    /// Downloads a part.
+    pub async fn part(&self, nth: usize, master: &Master) -> Result<Reader, SavedError> {
+        let bytes = self.place.get(&part_name(&self.name, nth), BYTES_MAX).await?;
+        Ok(Reader::of(Content::Bytes(bytes), master)?)
     }
 
-    /// Adds the keys of this node, and drops those of forgotten subjects. Does nothing if neither side has changed
-    /// since `last`. With many keys, it keeps its thread busy for seconds.
-    pub async fn save(&self, keys: &Keys, last: Option<&Saved>) -> Result<Saved, SavedError> {
-        self.save_table(&keys.table, &keys.master, last).await
+    /// Adds the keys of this node, and drops those of forgotten subjects. `format` is that of the node's log. Returns the
+    /// number of keys in the copy. The first call reads all parts, and so does one that follows another writer.
+    pub async fn save(
+        &self,
+        keys: &Keys,
+        format: Format,
+        saved: &mut Saved,
+    ) -> Result<usize, SavedError> {
+        let Keys { master, disk, sizes, table, .. } = keys;
+        self.save_from(
+            &Source { reader: &table.reader, master, disk, sizes: *sizes, format },
+            saved,
+        )
+        .await
     }
 
     /// Does as [`save`](Self::save), with the keys in the data folder of a node that may be running.
-    pub async fn save_folder(&self, data: &dyn Disk, master: &Master) -> Result<Saved, SavedError> {
-        let own = data.open(Path::new(FILE), OpenMode::Read).and_then(|it| file::content(&*it));
-        let own = RwLock::new(file::read(&own.map_err(KeyError::Disk)?, master)?);
-        self.save_table(&own, master, None).await
+    pub async fn save_folder(
+        &self,
+        disk: &Arc<dyn Disk>,
+        master: &Master,
+    ) -> Result<usize, SavedError> {
+        let reader = &Reader::open(&**disk, Path::new(FILE), master)?;
+        let own = Source { reader, master, disk, sizes: Sizes::default(), format: Format::BASE };
+        self.save_from(&own, &mut Saved::default()).await
     }
 
-    async fn save_table(
-        &self,
-        own: &RwLock<Table>,
-        master: &Master,
-        last: Option<&Saved>,
-    ) -> Result<Saved, SavedError> {
-        let changes = own.read().changes();
-        let before = self.place.version(&self.name).await?;
-        if let Some(last) = last
-            && last.changes == changes
-            && before.as_ref() == Some(&last.version)
+    async fn save_from(&self, own: &Source<'_>, saved: &mut Saved) -> Result<usize, SavedError> {
+        if let Some(known) = &saved.known
+            && self.version(known.last()).await? != known.version
         {
-            return Ok(last.clone());
+            saved.known = None;
         }
-        // Only the keys that this node lacks are decoded into memory a second time.
-        let theirs = match before {
-            Some(_) => file::parse(&self.read().await?, master, |key| own.read().is_news(key))?.0,
-            None => Table::default(),
+        let known = match &mut saved.known {
+            Some(known) => known,
+            unknown => unknown.insert(self.read(own).await?),
         };
-        let (bytes, keys) = merge(own, &theirs, master);
-        let version = self.place.replace(&self.name, before, bytes.into()).await?;
-        Ok(Saved { keys, changes, version })
+        let updated = self.update(own, known).await.map(|()| known.keys.iter().sum());
+        match updated {
+            Ok(_) => saved.has_succeeded = true,
+            // The catalog may be damaged.
+            Err(SavedError::Keys(_)) => saved.known = None,
+            Err(SavedError::Store(_)) => {}
+        }
+        updated
+    }
+
+    async fn version(&self, nth: usize) -> Result<Option<Version>, Error> {
+        self.place.version(&part_name(&self.name, nth)).await
+    }
+
+    async fn read(&self, own: &Source<'_>) -> Result<Known, SavedError> {
+        let path = beside(Path::new(FILE), "catalog");
+        let catalog = Catalog::new(Index::new(Arc::clone(own.disk), path, own.sizes.recent));
+        let version = self.version(0).await?;
+        let mut known =
+            Known { catalog, keys: vec![0], version, last_bytes: 0, copied: HEADER_BYTES };
+        while known.version.is_some() || known.last() > 0 {
+            let part = self.part(known.last(), own.master).await?;
+            known.note(&part, own)?;
+            if !part.continues() {
+                break;
+            }
+            known.keys.push(0);
+            known.version = self.version(known.last()).await?;
+        }
+        known.catalog.merge();
+        Ok(known)
+    }
+
+    async fn update(&self, own: &Source<'_>, known: &mut Known) -> Result<(), SavedError> {
+        loop {
+            let is_split = known.last() > 0 || own.format.allows(Feature::KEY_PARTS);
+            let limit = if is_split { own.sizes.part_bytes } else { UNSPLIT_BYTES };
+            let room = limit.checked_sub(known.last_bytes).filter(|room| *room > 0);
+            let (news, end) = known.news(own, room.unwrap_or(own.sizes.part_bytes)).await?;
+            if news.is_empty() && known.version.is_some() {
+                known.copied = end;
+                break;
+            }
+            if room.is_none() {
+                self.begin_part(own, known).await?;
+            }
+            self.write(own, known, known.last(), &news, false).await?;
+            let last = known.last();
+            news.iter().for_each(|record| known.catalog.insert(record, last, Pace::Alternating));
+            known.copied = end;
+        }
+        known.catalog.follow(own.reader).map_err(KeyError::Disk)?;
+        while let Some(&nth) = known.catalog.stale.first() {
+            self.write(own, known, nth, &[], nth < known.last()).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates an empty part, and then says in the last one that the copy continues.
+    async fn begin_part(&self, own: &Source<'_>, known: &mut Known) -> Result<(), SavedError> {
+        let next = known.last() + 1;
+        let left_over = self.version(next).await?;
+        if self.version(known.last()).await? != known.version {
+            return Err(Error::Overtaken.into());
+        }
+        let empty = Header::encode(own.master, HEADER_BYTES, false);
+        let name = part_name(&self.name, next);
+        let version = self.place.replace(&name, left_over, empty.into()).await?;
+        self.write(own, known, known.last(), &[], true).await?;
+        known.keys.push(0);
+        (known.version, known.last_bytes) = (Some(version), HEADER_BYTES);
+        Ok(())
+    }
+
+    /// Replaces a part by its records and the new ones, without the secrets of forgotten subjects.
+    async fn write(
+        &self,
+        own: &Source<'_>,
+        known: &mut Known,
+        nth: usize,
+        news: &[Record],
+        continues: bool,
+    ) -> Result<(), SavedError> {
+        let is_last = nth == known.last();
+        let before = if is_last { known.version.clone() } else { self.version(nth).await? };
+        let is_new = nth == 0 && is_last && before.is_none();
+        let old = if is_new { None } else { Some(self.part(nth, own.master).await?) };
+        let (mut bytes, mut keys) = (vec![0; HEADER_BYTES as usize], 0);
+        let mut put = |mut record: Record| {
+            let subject = SubjectHash::of(&record.name.subject);
+            record.secret.take_if(|_| known.catalog.is_forgotten(subject, own.reader));
+            keys += usize::from(record.secret.is_some());
+            record.encode(own.master, &mut bytes);
+        };
+        for stored in old.iter().flat_map(Reader::all) {
+            let stored = stored?;
+            if stored.kind != Kind::Erased {
+                put(stored.record);
+            }
+        }
+        news.iter().cloned().for_each(put);
+        let size = bytes.len() as u64;
+        bytes[..HEADER_BYTES as usize]
+            .copy_from_slice(&Header::encode(own.master, size, continues));
+        let version = self.place.replace(&part_name(&self.name, nth), before, bytes.into()).await?;
+        known.keys[nth] = keys;
+        known.catalog.stale.remove(&nth);
+        if is_last {
+            (known.version, known.last_bytes) = (Some(version), size);
+        }
+        Ok(())
     }
 }
 
-/// Returns a file with the records of both tables, and the number of its keys. Appends wait only briefly for `own`.
-fn merge(own: &RwLock<Table>, theirs: &Table, master: &Master) -> (Vec<u8>, usize) {
-    let count = own.read().count();
-    let ours = (0..count).map(|nth| own.read().record(nth));
-    let all = ours.filter(|record| !theirs.has(record.name.id)).chain(theirs.records());
-    let mut keys = 0;
-    let all = all.map(|mut record| {
-        let subject = &record.name.subject;
-        record.secret.take_if(|_| theirs.is_forgotten(subject) || own.read().is_forgotten(subject));
-        keys += usize::from(record.secret.is_some());
-        record
-    });
-    (file::encode(all, master), keys)
+impl Known {
+    fn last(&self) -> usize {
+        self.keys.len() - 1
+    }
+
+    /// Takes the records of the last part.
+    fn note(&mut self, part: &Reader, own: &Source<'_>) -> Result<(), KeyError> {
+        let nth = self.last();
+        let mut is_stale = !part.master.is(own.master);
+        self.last_bytes = part.mark();
+        for stored in part.all() {
+            let stored = stored?;
+            if stored.kind == Kind::Key {
+                self.keys[nth] += 1;
+                is_stale |= self.catalog.is_forgotten(stored.subject, own.reader);
+            } else {
+                is_stale |= stored.kind == Kind::Doomed;
+                self.catalog.bury(stored.subject, own.reader)?;
+            }
+            self.catalog.insert(&stored.record, nth, Pace::Filling);
+        }
+        self.catalog.stale.extend(is_stale.then_some(nth));
+        Ok(())
+    }
+
+    /// Returns the node's next records that the copy lacks, until they have `room` bytes, and the offset after them.
+    async fn news(&mut self, own: &Source<'_>, room: u64) -> Result<(Vec<Record>, u64), KeyError> {
+        let (mut news, mut ids) = (Vec::new(), BTreeSet::new());
+        let (mut bytes, mut end) = (0, self.copied);
+        for stored in own.reader.from(self.copied, PASS_BYTES) {
+            let stored = stored?;
+            end = stored.place.end;
+            if stored.kind != Kind::Key {
+                self.catalog.bury(stored.subject, own.reader)?;
+            }
+            if !self.catalog.has(stored.record.name.id)? && ids.insert(stored.record.name.id) {
+                bytes += end - stored.place.start;
+                news.push(stored.record);
+            }
+            if bytes >= room {
+                break;
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok((news, end))
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::record::{Name, Record};
-    use super::*;
-
-    #[tokio::test]
-    async fn saving_loses_no_key_and_keeps_none_that_either_side_has_forgotten() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = Place::open(folder.path().to_str().unwrap()).unwrap();
-        let object = SavedObject { place, name: FILE.into() };
-        let master = Master::from([1; 32]);
-        let [first, second] = [("abcd", "c"), ("ace", "d")].map(|(subjects, forgotten)| {
-            let mut table = Table::default();
-            for subject in subjects.chars() {
-                let id = [subject as u8; 16];
-                let name = Name { subject: subject.to_string().into(), stream: "p-1".into(), id };
-                table.insert(Record { name, secret: Some([2; 32]) }, 0);
-            }
-            table.forget(forgotten);
-            RwLock::new(table)
-        });
-        let live = async || {
-            let table = file::read(&object.read().await.unwrap(), &master).unwrap();
-            assert_eq!(table.doomed().count(), 0, "no destroyed key is written");
-            let keys = table.records().filter(|record| record.secret.is_some());
-            keys.map(|key| key.name.subject.to_string()).collect::<String>()
-        };
-        object.save_table(&first, &master, None).await.unwrap();
-        let saved = object.save_table(&second, &master, None).await.unwrap();
-        assert_eq!((saved.keys, live().await), (3, "aeb".into()));
-
-        let again = object.save_table(&second, &master, Some(&saved)).await.unwrap();
-        assert_eq!(again.version, saved.version);
-        second.write().forget("b");
-        object.save_table(&second, &master, Some(&saved)).await.unwrap();
-        assert!(object.save_table(&first, &[3; 32].into(), None).await.is_err());
-        assert_eq!(live().await, "ae");
-    }
-}
+mod tests;

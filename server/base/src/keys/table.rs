@@ -1,185 +1,265 @@
-//! Keys and graves in memory, without I/O.
+//! Finds the records of a node's file of keys (ADR 0026).
+//!
+//! The index has three numbers for each record. Each has a hash in its upper half, and the record's offset in the lower:
+//!
+//! ```text
+//!   hash of the id (64 bits)
+//!   hash of the stream (64 bits)
+//!   hash of the subject (40 bits) | hash of the stream (24 bits)
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use super::record::{KeyId, Name, Record, Secret};
+use anabranch_core::errors::causes;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::SetOnce;
 
-/// Durable keys and graves. It holds no secret of a forgotten subject.
-#[derive(Default)]
+use super::KeyError;
+use super::index::Index;
+use super::reader::{Kind, RECORD_BYTES, Reader, Stored};
+use super::record::{KeyId, Name, Record, Secret, SubjectHash, hash_of_id, hash_of_stream};
+
+const STREAM_BITS: u32 = 24;
+
+/// Durable keys and graves. It gives no secret of a forgotten subject.
 pub(super) struct Table {
-    /// Records in the order in which they came, each with its end in the file.
-    records: Vec<(Record, u64)>,
-    /// Number of records that have their secret.
-    live: usize,
-    by_id: BTreeMap<KeyId, usize>,
-    names: BTreeSet<Name>,
-    forgotten: BTreeSet<Arc<str>>,
-    /// Number of graves of each stream that ever had a key.
-    graves: BTreeMap<Arc<str>, u64>,
-    /// Keys of forgotten subjects that are still in the file, each with its end there.
-    doomed: Vec<(Name, u64)>,
+    pub(super) reader: Reader,
+    pub(super) index: Index,
+    /// Records that were used lately, by the hash that finds them.
+    cache: RwLock<BTreeMap<u64, Stored>>,
+    cached_max: usize,
+    /// Number of keys in the file that are not overwritten.
+    keys: AtomicUsize,
+    /// Number of records whose subjects were forgotten since the start, by 16 bits of their stream's hash.
+    erasures: Mutex<BTreeMap<u16, u64>>,
+    /// Forgotten subjects that may still have keys in the file.
+    doomed: Mutex<BTreeSet<SubjectHash>>,
+    /// Causes of the first look-up that has failed.
+    failure: SetOnce<Arc<str>>,
+}
+
+fn upper(hash: u128) -> u64 {
+    (hash >> 64) as u64
+}
+
+/// Returns the hashes of all pairs of a subject and a stream.
+fn pairs_of(subject: SubjectHash) -> RangeInclusive<u64> {
+    let first = upper(subject.0) >> STREAM_BITS << STREAM_BITS;
+    first..=first | ((1 << STREAM_BITS) - 1)
+}
+
+fn pair(subject: SubjectHash, stream: u64) -> u64 {
+    pairs_of(subject).start() | (stream & ((1 << STREAM_BITS) - 1))
+}
+
+fn hashes(Stored { record, subject, .. }: &Stored) -> [u64; 3] {
+    let stream = upper(hash_of_stream(&record.name.stream));
+    [upper(hash_of_id(record.name.id)), stream, pair(*subject, stream)]
 }
 
 impl Table {
-    pub(super) fn records(&self) -> impl Iterator<Item = Record> {
-        self.records.iter().map(|(record, _)| record.clone())
+    /// Returns a table in which no record is [inserted](Self::insert) yet.
+    pub(super) fn new(reader: Reader, index: Index, cached_max: usize) -> Self {
+        Self {
+            reader,
+            index,
+            cache: RwLock::default(),
+            cached_max,
+            keys: AtomicUsize::new(0),
+            erasures: Mutex::default(),
+            doomed: Mutex::default(),
+            failure: SetOnce::new(),
+        }
     }
-    pub(super) fn count(&self) -> usize {
-        self.records.len()
+
+    /// Does as [`insert`](Self::insert), for a record whose events are about to be written.
+    pub(super) fn insert_new(&self, stored: Stored) -> bool {
+        let hashes @ [id, _, pair] = hashes(&stored);
+        let is_due = self.insert_under(hashes, &stored);
+        self.remember(id, stored.clone());
+        self.remember(pair, stored);
+        is_due
     }
-    /// Returns one of the records. They never move.
-    pub(super) fn record(&self, nth: usize) -> Record {
-        self.records[nth].0.clone()
+
+    /// Adds a record of the file. Returns true if the index should be merged.
+    pub(super) fn insert(&self, stored: &Stored) -> bool {
+        self.insert_under(hashes(stored), stored)
     }
-    pub(super) fn live(&self) -> usize {
-        self.live
+
+    fn insert_under(&self, hashes: [u64; 3], Stored { subject, kind, place, .. }: &Stored) -> bool {
+        let is_due =
+            self.index.insert(hashes.map(|hash| u128::from(hash) << 64 | u128::from(place.start)));
+        self.keys.fetch_add(matches!(kind, Kind::Key | Kind::Doomed).into(), Relaxed);
+        if *kind == Kind::Doomed {
+            self.doomed.lock().insert(*subject);
+        }
+        is_due
     }
-    /// Returns a number that rises with each new record and each forgotten subject.
-    pub(super) fn changes(&self) -> usize {
-        self.records.len() + self.forgotten.len()
-    }
-    pub(super) fn has(&self, id: KeyId) -> bool {
-        self.by_id.contains_key(&id)
-    }
-    pub(super) fn secret(&self, id: KeyId) -> Option<Secret> {
-        self.records[*self.by_id.get(&id)?].0.secret
+
+    pub(super) fn keys(&self) -> usize {
+        self.keys.load(Relaxed)
     }
     pub(super) fn is_forgotten(&self, subject: &str) -> bool {
-        self.forgotten.contains(subject)
+        self.reader.is_forgotten(SubjectHash::of(subject))
+    }
+    pub(super) fn has(&self, id: KeyId) -> Result<bool, KeyError> {
+        Ok(self.by_id(id)?.is_some())
+    }
+    pub(super) fn secret(&self, id: KeyId) -> Result<Option<Secret>, KeyError> {
+        Ok(self.by_id(id)?.and_then(|found| found.record.secret))
     }
     /// Returns true if events with this key can neither be decrypted nor shown as forgotten.
     pub(super) fn misses(&self, name: &Name) -> bool {
-        !self.has(name.id) && !self.is_forgotten(&name.subject)
-    }
-    pub(super) fn graves_of(&self, stream: &str) -> Option<u64> {
-        self.graves.get(stream).copied()
+        !self.is_forgotten(&name.subject) && !self.has(name.id).unwrap_or(false)
     }
     /// Returns true if the record would change the table.
-    pub(super) fn is_news(&self, Record { name, secret }: &Record) -> bool {
-        !self.has(name.id) || (secret.is_none() && !self.is_forgotten(&name.subject))
+    pub(super) fn is_news(&self, Record { name, secret }: &Record) -> Result<bool, KeyError> {
+        Ok((secret.is_none() && !self.is_forgotten(&name.subject)) || !self.has(name.id)?)
     }
 
-    /// Returns the names of a subject's keys, from a stream on.
-    fn names_from(&self, subject: &str, stream: &str) -> impl Iterator<Item = &Name> {
-        let first = Name { subject: subject.into(), stream: stream.into(), id: KeyId::default() };
-        self.names.range(first..).take_while(move |name| *name.subject == *subject)
+    pub(super) fn erasures_of(&self, stream: &str) -> Option<u64> {
+        let stream = upper(hash_of_stream(stream));
+        let may_have_key = !self.numbers(&(stream..=stream), 1).is_ok_and(|found| found.is_empty());
+        may_have_key.then(|| self.erasures.lock().get(&(stream as u16)).copied().unwrap_or(0))
     }
 
-    /// Returns the key for new payloads of a subject in a stream.
-    pub(super) fn key_for(&self, subject: &str, stream: &str) -> Option<(KeyId, Secret)> {
-        let name =
-            self.names_from(subject, stream).next().filter(|name| *name.stream == *stream)?;
-        Some((name.id, self.secret(name.id)?))
+    /// Returns a key for new payloads of a subject in a stream.
+    pub(super) fn key_for(
+        &self,
+        subject: &str,
+        stream: &str,
+    ) -> Result<Option<(KeyId, Secret)>, KeyError> {
+        let hash = pair(SubjectHash::of(subject), upper(hash_of_stream(stream)));
+        let found =
+            self.first(hash, |name| *name.subject == *subject && *name.stream == *stream)?;
+        Ok(found.and_then(|Stored { record, .. }| Some((record.name.id, record.secret?))))
     }
 
-    pub(super) fn streams_of(&self, subject: &str, limit: usize) -> Vec<String> {
-        let mut last = None;
-        let streams = self.names_from(subject, "").map(|name| &*name.stream);
-        streams
-            .filter(|stream| last.replace(*stream) != Some(*stream))
-            .take(limit)
-            .map(str::to_owned)
-            .collect()
+    pub(super) fn streams_of(&self, subject: &str, limit: usize) -> Result<Vec<String>, KeyError> {
+        let records = self.of_subject(SubjectHash::of(subject))?;
+        let streams = BTreeSet::from_iter(records.iter().map(|found| &*found.record.name.stream));
+        Ok(streams.into_iter().take(limit).map(str::to_owned).collect())
     }
 
     /// Returns the records with these names, and the `ahead` ones that came after them.
-    pub(super) fn find(&self, names: &BTreeSet<Name>, ahead: usize) -> Vec<Record> {
-        let mut places = BTreeSet::new();
+    pub(super) fn find(
+        &self,
+        names: &BTreeSet<Name>,
+        ahead: usize,
+    ) -> Result<Vec<Record>, KeyError> {
+        let mut by_end = BTreeMap::new();
         let mut found = Vec::new();
         for name in names {
-            if let Some(at) = self.by_id.get(&name.id) {
-                places.insert(*at);
-            } else if self.is_forgotten(&name.subject) {
-                found.push(Record::grave(name.clone()));
+            match self.by_id(name.id)? {
+                Some(stored) => drop(by_end.insert(stored.place.end, stored.record)),
+                None if self.is_forgotten(&name.subject) => found.push(Record::grave(name.clone())),
+                None => {}
             }
         }
-        let end = self.records.len();
-        places.extend((places.last().map_or(end, |last| last + 1)..end).take(ahead));
-        found.extend(places.into_iter().map(|at| self.records[at].0.clone()));
-        found
-    }
-
-    /// Adds a record that ends at `end` in the file.
-    pub(super) fn insert(&mut self, mut record: Record, end: u64) {
-        // Each subject and each stream is in memory once.
-        record.name.subject = self.shared(&record.name.subject);
-        if let Some((stream, _)) = self.graves.get_key_value(&record.name.stream) {
-            record.name.stream = Arc::clone(stream);
+        let after =
+            by_end.keys().next_back().map(|end| self.reader.from(*end, ahead * RECORD_BYTES));
+        found.extend(by_end.into_values());
+        for stored in after.into_iter().flatten().take(ahead) {
+            found.push(self.checked(stored)?.record);
         }
-        let name = record.name.clone();
-        if record.secret.is_none() {
-            self.bury(Arc::clone(&name.subject));
-        } else if self.is_forgotten(&name.subject) {
-            record.secret = None;
-            self.doom(name.clone(), end);
-        }
-        if !self.has(name.id) {
-            *self.graves.entry(Arc::clone(&name.stream)).or_default() +=
-                u64::from(record.secret.is_none());
-            self.live += usize::from(record.secret.is_some());
-            self.by_id.insert(name.id, self.records.len());
-            self.names.insert(name);
-            self.records.push((record, end));
-        }
+        Ok(found)
     }
 
-    fn shared(&self, subject: &str) -> Arc<str> {
-        let known = self.names_from(subject, "").next();
-        known.map_or_else(|| subject.into(), |name| Arc::clone(&name.subject))
-    }
-
-    pub(super) fn forget(&mut self, subject: &str) {
-        self.bury(self.shared(subject));
-    }
-
-    fn bury(&mut self, subject: Arc<str>) {
-        if !self.forgotten.insert(Arc::clone(&subject)) {
+    /// Puts the keys of a subject out of use.
+    pub(super) fn forget(&self, subject: SubjectHash) {
+        // A second caller returns only after the first one has counted the erasures.
+        let mut doomed = self.doomed.lock();
+        if !self.reader.forget(subject) {
             return;
         }
-        for name in self.names_from(&subject, "").cloned().collect::<Vec<_>>() {
-            let (record, end) = &mut self.records[self.by_id[&name.id]];
-            self.live -= usize::from(record.secret.take().is_some());
-            *self.graves.entry(Arc::clone(&name.stream)).or_default() += 1;
-            self.doomed.push((name, *end));
+        doomed.insert(subject);
+        self.cache.write().retain(|_, cached| cached.subject != subject);
+        // After a failure, the node stops.
+        for number in self.numbers(&pairs_of(subject), usize::MAX).unwrap_or_default() {
+            *self.erasures.lock().entry(upper(number) as u16).or_default() += 1;
         }
     }
 
-    /// Notes that the secret that ends at `end` in the file has to be overwritten.
-    pub(super) fn doom(&mut self, name: Name, end: u64) {
-        self.doomed.push((name, end));
-    }
-    /// Returns the grave and the end of each such secret, oldest first.
-    pub(super) fn doomed(&self) -> impl Iterator<Item = (Record, u64)> {
-        self.doomed.iter().map(|(name, end)| (Record::grave(name.clone()), *end))
-    }
-    /// Notes that the oldest `count` of them are overwritten.
-    pub(super) fn destroyed(&mut self, count: usize) {
-        self.doomed.drain(..count);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_keys_with_a_secret_are_live() {
-        let mut table = Table::default();
-        let key = Some([1; 32]);
-        for (subject, id, secret, live) in [
-            ("ada", 1, key, 1),
-            ("ada", 1, key, 1),
-            ("ada", 2, key, 2),
-            ("bob", 3, key, 3),
-            ("ada", 1, None, 1),
-            ("ada", 4, key, 1),
-        ] {
-            let name = Name { subject: subject.into(), stream: "user-1".into(), id: [id; 16] };
-            table.insert(Record { name, secret }, 0);
-            assert_eq!(table.live(), live);
+    /// Returns the subjects that may have keys to overwrite, and these keys.
+    pub(super) fn doomed(&self) -> Result<(BTreeSet<SubjectHash>, Vec<Stored>), KeyError> {
+        let subjects = self.doomed.lock().clone();
+        let mut keys = Vec::new();
+        for subject in &subjects {
+            keys.extend(
+                self.of_subject(*subject)?.into_iter().filter(|it| it.kind == Kind::Doomed),
+            );
         }
-        table.forget("bob");
-        assert_eq!((table.live(), table.graves_of("user-1")), (0, Some(4)));
+        Ok((subjects, keys))
+    }
+    /// Notes that the keys of these subjects are overwritten.
+    pub(super) fn destroyed(&self, subjects: &BTreeSet<SubjectHash>, keys: usize) {
+        self.doomed.lock().retain(|subject| !subjects.contains(subject));
+        self.keys.fetch_sub(keys, Relaxed);
+    }
+
+    /// Waits until a look-up has failed.
+    pub(super) async fn failure(&self) -> KeyError {
+        KeyError::Unreadable(Arc::clone(self.failure.wait().await))
+    }
+
+    fn by_id(&self, id: KeyId) -> Result<Option<Stored>, KeyError> {
+        self.first(upper(hash_of_id(id)), |name| name.id == id)
+    }
+
+    fn first(&self, hash: u64, is_it: impl Fn(&Name) -> bool) -> Result<Option<Stored>, KeyError> {
+        let cached = self.cache.read().get(&hash).cloned();
+        if let Some(cached) = cached
+            && is_it(&cached.record.name)
+            && !self.reader.is_forgotten(cached.subject)
+        {
+            return Ok(Some(cached));
+        }
+        for number in self.numbers(&(hash..=hash), usize::MAX)? {
+            let stored = self.checked(self.reader.at(number as u64))?;
+            if is_it(&stored.record.name) {
+                self.remember(hash, stored.clone());
+                return Ok(Some(stored));
+            }
+        }
+        Ok(None)
+    }
+
+    fn remember(&self, hash: u64, stored: Stored) {
+        let mut cache = self.cache.write();
+        // The hashes are random, so this drops a random record.
+        if cache.len() >= self.cached_max
+            && let Some((&next, _)) = cache.range(hash..).chain(&*cache).next()
+        {
+            cache.remove(&next);
+        }
+        cache.insert(hash, stored);
+    }
+
+    fn of_subject(&self, subject: SubjectHash) -> Result<Vec<Stored>, KeyError> {
+        let mut found = Vec::new();
+        for number in self.numbers(&pairs_of(subject), usize::MAX)? {
+            let stored = self.checked(self.reader.at(number as u64))?;
+            found.extend((stored.subject == subject).then_some(stored));
+        }
+        Ok(found)
+    }
+
+    fn numbers(&self, hashes: &RangeInclusive<u64>, limit: usize) -> Result<Vec<u128>, KeyError> {
+        let [first, last] = [hashes.start(), hashes.end()].map(|hash| u128::from(*hash) << 64);
+        let found = self.index.find(&(first..=last | u128::from(u64::MAX)), limit);
+        self.checked(found.map_err(KeyError::Disk))
+    }
+
+    fn checked<T>(&self, found: Result<T, KeyError>) -> Result<T, KeyError> {
+        found.map_err(|error| self.fail(causes(&error).into()))
+    }
+
+    /// Returns the error of a failed look-up, and stops the node.
+    pub(super) fn fail(&self, causes: Arc<str>) -> KeyError {
+        let _ = self.failure.set(Arc::clone(&causes));
+        KeyError::Unreadable(causes)
     }
 }

@@ -14,12 +14,18 @@ use super::record::WRAPPED_BYTES;
 use super::*;
 use crate::hex::{from_hex, to_hex};
 
-const MASTER: [u8; 32] = [7; 32];
+pub(super) const MASTER: [u8; 32] = [7; 32];
 const TEXT: Bytes = Bytes::from_static(b"Ada Lovelace");
 const READABLE: Option<Plain> = Some(Plain::Decrypted(TEXT));
 
 #[derive(Default)]
-struct Counting(AtomicU64);
+pub(super) struct Counting(AtomicU64);
+
+impl From<u64> for Counting {
+    fn from(first: u64) -> Self {
+        Self(first.into())
+    }
+}
 
 impl Seeds for Counting {
     fn next_u64(&self) -> u64 {
@@ -32,7 +38,19 @@ fn path() -> &'static Path {
 }
 
 fn open(disk: &MemoryDisk, master: [u8; 32]) -> Result<Arc<Keys>, KeyError> {
-    Keys::open(disk, path(), master.into(), Arc::new(Counting::default())).map(Arc::new)
+    open_with(disk, master.into(), Arc::default())
+}
+
+pub(super) fn open_with(
+    disk: &MemoryDisk,
+    master: Master,
+    seeds: Arc<Counting>,
+) -> Result<Arc<Keys>, KeyError> {
+    Keys::open(Arc::new(disk.clone()), path(), master, seeds, Sizes::TINY).map(Arc::new)
+}
+
+fn wrapped(keys: &Keys, bundle: &Bundle) -> Bytes {
+    keys.wrapped(&names_in(bundle), 0).unwrap()
 }
 
 fn request(subject: &str, stream: &str, payload: Bytes) -> Request {
@@ -41,7 +59,7 @@ fn request(subject: &str, stream: &str, payload: Bytes) -> Request {
     Request { producer: None, events: vec![event] }
 }
 
-fn append(keys: &Keys, subject: &str, stream: &str) -> Result<Bundle, KeyError> {
+pub(super) fn append(keys: &Keys, subject: &str, stream: &str) -> Result<Bundle, KeyError> {
     let mut request = request(subject, stream, TEXT);
     keys.encrypt(&mut request.events)?;
     let origin =
@@ -62,7 +80,7 @@ fn read(keys: &Arc<Keys>, bundle: &Bundle) -> Option<Plain> {
     plain(Some(keys), &bundle.events()[0]).ok()
 }
 
-fn forget(keys: &Keys, subject: &str) -> Result<(), KeyError> {
+pub(super) fn forget(keys: &Keys, subject: &str) -> Result<(), KeyError> {
     keys.forget([&*format!("{STREAM_PREFIX}{subject}")]);
     keys.destroy()
 }
@@ -78,9 +96,7 @@ fn through_crashes_and_full_disks_stored_keys_stay_and_destroyed_ones_never_retu
     for seed in 0..60 {
         let mut rng = SmallRng::seed_from_u64(seed);
         let seeds = Arc::new(Counting::default());
-        let open = |disk: &MemoryDisk| {
-            Arc::new(Keys::open(disk, path(), MASTER.into(), seeds.clone()).unwrap())
-        };
+        let open = |disk: &MemoryDisk| open_with(disk, MASTER.into(), seeds.clone()).unwrap();
         let disk = MemoryDisk::new(seed);
         let mut keys = open(&disk);
         let mut written: Vec<(String, Bundle, Bytes)> = Vec::new();
@@ -107,12 +123,13 @@ fn through_crashes_and_full_disks_stored_keys_stay_and_destroyed_ones_never_retu
                 4 => written.iter().for_each(|(_, _, wrapped)| drop(keys.take(wrapped))),
                 nth if !asked.contains(&subject) => {
                     if let Ok(bundle) = append(&keys, &subject, &format!("s-{nth}")) {
-                        let wrapped = keys.wrapped(&names_in(&bundle), 0);
+                        let wrapped = wrapped(&keys, &bundle);
                         written.push((subject, bundle, wrapped));
                     }
                 }
                 _ => {}
             }
+            keys.table.index.try_to_merge(Pace::Alternating);
             for (subject, bundle, wrapped) in &written {
                 let found = read(&keys, bundle);
                 if destroyed.contains(subject) {
@@ -178,10 +195,7 @@ fn a_flipped_bit_or_a_wrong_master_key_is_refused_and_changes_nothing() {
     assert!(matches!(open(&disk, [8; 32]), Err(KeyError::WrongMaster)));
     assert_eq!(disk.content(path()).unwrap(), whole);
     let stranger = open(&MemoryDisk::new(0), [8; 32]).unwrap();
-    assert!(matches!(
-        stranger.take(&keys.wrapped(&names_in(&bundle), 0)),
-        Err(KeyError::WrongMaster)
-    ));
+    assert!(matches!(stranger.take(&wrapped(&keys, &bundle)), Err(KeyError::WrongMaster)));
     assert_eq!(read(&stranger, &bundle), None, "missing is not forgotten");
     for bit in 0..whole.len() as u64 * 8 {
         disk.set_content(path(), &whole);
@@ -196,9 +210,7 @@ fn a_flipped_bit_or_a_wrong_master_key_is_refused_and_changes_nothing() {
 
 #[test]
 fn a_rotation_that_fails_at_any_sync_loses_no_key_and_leaves_no_old_one() {
-    let open_with = |disk: &MemoryDisk, master: Master| {
-        Keys::open(disk, path(), master, Arc::new(Counting::default())).map(Arc::new)
-    };
+    let open_with = |disk: &MemoryDisk, master: Master| open_with(disk, master, Arc::default());
     let both = || Master::from([8; 32]).or(MASTER.into());
     let mut failed = 0;
     for (seed, sync) in (0..20).flat_map(|seed| (1..=8).map(move |sync| (seed, sync))) {
@@ -206,7 +218,7 @@ fn a_rotation_that_fails_at_any_sync_loses_no_key_and_leaves_no_old_one() {
         let old = open(&disk, MASTER).unwrap();
         let [kept, gone, later] = ["ada", "bob", "eve"].map(|it| append(&old, it, "s-1").unwrap());
         forget(&old, "bob").unwrap();
-        let wrapped_by_old = old.wrapped(&names_in(&kept), 0);
+        let wrapped_by_old = wrapped(&old, &kept);
 
         disk.fail_sync(sync);
         failed += usize::from(open_with(&disk, both()).is_err());
@@ -247,7 +259,7 @@ fn on_a_full_disk_the_old_master_key_stays_in_use_until_a_later_start() {
     let seeds = Arc::new(Counting(AtomicU64::new(1_000)));
     let rotate = || {
         let both = Master::from([8; 32]).or(MASTER.into());
-        Arc::new(Keys::open(&disk, path(), both, seeds.clone()).unwrap())
+        open_with(&disk, both, seeds.clone()).unwrap()
     };
     let before = append(&open(&disk, MASTER).unwrap(), "ada", "s-1").unwrap();
     let used = disk.content(path()).unwrap().len() as u64;
@@ -268,11 +280,10 @@ fn on_a_full_disk_the_old_master_key_stays_in_use_until_a_later_start() {
 fn a_grave_destroys_the_key_in_a_copy_and_an_old_copy_brings_nothing_back() {
     let [disk, saved] = [0, 1].map(MemoryDisk::new);
     let copy = |from: &MemoryDisk, to: &MemoryDisk| {
-        Keys::copy((from, path()), (to, path()), MASTER.into(), Arc::new(Counting::default()))
-            .unwrap()
+        open(to, MASTER).unwrap().add(&Reader::open(from, path(), &MASTER.into()).unwrap()).unwrap()
     };
     let keys = open(&disk, MASTER).unwrap();
-    let wrapped = keys.wrapped(&names_in(&append(&keys, "ada", "s-1").unwrap()), 0);
+    let wrapped = wrapped(&keys, &append(&keys, "ada", "s-1").unwrap());
     append(&keys, "bob", "s-1").unwrap();
     assert_eq!(copy(&disk, &saved), 2);
     forget(&keys, "ada").unwrap();
@@ -280,6 +291,55 @@ fn a_grave_destroys_the_key_in_a_copy_and_an_old_copy_brings_nothing_back() {
     assert!(holds(&saved, &wrapped) && !holds(&disk, &wrapped));
     assert_eq!(copy(&disk, &saved), 1);
     assert!(!holds(&saved, &wrapped));
+}
+
+#[test]
+fn a_copy_of_a_running_node_follows_a_subject_that_is_forgotten_meanwhile() {
+    let disk = MemoryDisk::new(0);
+    let keys = open(&disk, MASTER).unwrap();
+    let [gone, kept] = ["ada", "bob"].map(|subject| append(&keys, subject, "s-1").unwrap());
+    let reader = Reader::open(&disk, path(), &MASTER.into()).unwrap();
+    forget(&keys, "ada").unwrap();
+    let copy = open(&MemoryDisk::new(1), MASTER).unwrap();
+    assert_eq!(copy.add(&reader).unwrap(), 1);
+    assert_eq!([read(&copy, &gone), read(&copy, &kept)], [Some(Plain::Forgotten), READABLE]);
+}
+
+#[test]
+fn keys_are_found_by_stream_and_by_subject_before_and_after_a_start() {
+    let disk = MemoryDisk::new(0);
+    let keys = open(&disk, MASTER).unwrap();
+    let long = "s".repeat(900);
+    let pairs = [("ada", "s-2"), ("bob", "s-2"), ("ada", "s-1"), ("bob", &long), ("eve", "s-3")];
+    let bundles = pairs.map(|(subject, stream)| append(&keys, subject, stream).unwrap());
+    keys.table.index.merge(Pace::Background, &|| true).unwrap();
+    let erasures = |keys: &Keys| ["s-1", "s-2", "s-3", "s-4"].map(|it| keys.erasures_of(it));
+    forget(&keys, "ada").unwrap();
+    assert_eq!(erasures(&keys), [Some(1), Some(1), Some(0), None]);
+    let keys = open(&disk, MASTER).unwrap();
+    assert_eq!(erasures(&keys), [Some(0), Some(0), Some(0), None]);
+    assert_eq!(keys.streams_of("ada", 9).unwrap(), ["s-1", "s-2"]);
+    assert_eq!(keys.streams_of("bob", 1).unwrap(), ["s-2"]);
+    assert_eq!(names_in(&append(&keys, "bob", &long).unwrap()), names_in(&bundles[3]));
+
+    let other = open(&MemoryDisk::new(1), MASTER).unwrap();
+    other.take(&keys.wrapped(&names_in(&bundles[1]), 2).unwrap()).unwrap();
+    let found = bundles.each_ref().map(|bundle| read(&other, bundle));
+    let forgotten = || Some(Plain::Forgotten);
+    assert_eq!(found, [forgotten(), READABLE, forgotten(), READABLE, None]);
+}
+
+#[tokio::test]
+async fn damage_after_the_start_stops_the_node_and_no_key_counts_as_absent() {
+    let disk = MemoryDisk::new(0);
+    let bundle = append(&open(&disk, MASTER).unwrap(), "ada", "s-1").unwrap();
+    let keys = open(&disk, MASTER).unwrap();
+    let whole = disk.content(path()).unwrap();
+    disk.flip_bit(path(), whole.len() as u64 * 8 - 1);
+    assert_eq!(read(&keys, &bundle), None);
+    assert!(matches!(append(&keys, "ada", "s-1"), Err(KeyError::Unreadable(_))));
+    assert!(matches!(keys.wrapped(&names_in(&bundle), 0), Err(KeyError::Unreadable(_))));
+    assert!(keys.keep_up().await.to_string().ends_with("the file of keys is damaged at byte 25"));
 }
 
 #[test]

@@ -151,7 +151,7 @@ async fn check_places(args: &Create, keys: Option<&SavedKeys>) -> Result<()> {
     }
     if let Some(keys) = keys {
         if args.existing {
-            keys.read().await.context("the saved keys are missing; is it mounted?")?;
+            keys.part(0).await.context("the saved keys are missing; is it mounted?")?;
         }
         ensure!(
             !is_inside(&keys.file.to_string_lossy(), &args.place),

@@ -1,5 +1,6 @@
 //! `anabranch keys`.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,9 +9,8 @@ use anabranch_log::disk::Disk;
 use anabranch_server::config::Config;
 use anabranch_server::env::{OsSeeds, RealStorage, Storage};
 use anabranch_server::identity::LOCK_FILE;
-use anabranch_server::keys::{FILE, KeyError, Keys, Master, SavedObject};
+use anabranch_server::keys::{FILE, KeyError, Keys, Master, Reader, SavedObject, Sizes, part_name};
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
 
 use super::Exit;
 use super::backup::Needed;
@@ -48,7 +48,7 @@ pub async fn run(command: Command) -> Result<Exit> {
     let data_dir = args.data_dir.as_ref().unwrap_or(&config.data_dir);
     let (target, count) = match &command {
         Command::Save(_) => (&args.file, saved.save(data_dir).await?),
-        Command::Restore(_) => (data_dir, saved.restore(&saved.read().await?, data_dir)?),
+        Command::Restore(_) => (data_dir, saved.restore(data_dir).await?),
     };
     println!("keys in {}: {count}", target.display());
     Ok(Exit::Done)
@@ -65,7 +65,7 @@ enum Store {
     /// A file, in which destroyed keys are overwritten.
     File {
         folder: Arc<dyn Disk>,
-        name: PathBuf,
+        name: String,
     },
     Object(SavedObject),
 }
@@ -82,20 +82,45 @@ impl SavedKeys {
             Store::Object(SavedObject { place: Place::open(place)?, name: name.into() })
         } else {
             let whole = std::path::absolute(file)?;
-            let (folder, name) =
-                whole.parent().zip(whole.file_name()).context("name a file for the keys")?;
+            let name = whole.file_name().and_then(OsStr::to_str);
+            let (folder, name) = whole.parent().zip(name).context("name a file for the keys")?;
             Store::File { folder: RealStorage.disk(folder), name: name.into() }
         };
         Ok(Self { file: file.to_owned(), store, master })
     }
 
-    /// Returns the content of the file.
-    pub(super) async fn read(&self) -> Result<Bytes> {
-        let failed = || format!("read {}", self.file.display());
+    /// Opens a part of the copy. A small copy has only part 0.
+    pub(super) async fn part(&self, nth: usize) -> Result<Reader> {
+        let failed = || format!("read {}", part_name(&self.file.to_string_lossy(), nth));
         match &self.store {
-            Store::File { .. } => Ok(std::fs::read(&self.file).with_context(failed)?.into()),
-            Store::Object(object) => object.read().await.with_context(failed),
+            Store::File { folder, name } => {
+                let path = part_name(name, nth);
+                Reader::open(&**folder, Path::new(&path), &self.master).with_context(failed)
+            }
+            Store::Object(object) => object.part(nth, &self.master).await.with_context(failed),
         }
+    }
+
+    /// Gives `take` the first part, and then the others.
+    async fn read_from(
+        &self,
+        mut part: Reader,
+        mut take: impl FnMut(&Reader) -> Result<(), KeyError>,
+    ) -> Result<()> {
+        for nth in 0.. {
+            let name = part_name(&self.file.to_string_lossy(), nth);
+            take(&part).with_context(|| format!("read the keys in {name}"))?;
+            if !part.continues() {
+                break;
+            }
+            part = self.part(nth + 1).await?;
+        }
+        Ok(())
+    }
+
+    fn open(&self, disk: &Arc<dyn Disk>, name: &str) -> Result<Keys, KeyError> {
+        let master = self.master.clone();
+        Keys::open(Arc::clone(disk), Path::new(name), master, Arc::new(OsSeeds), Sizes::default())
     }
 
     /// Adds the keys of a node to the file. Returns the number of keys in the file.
@@ -105,40 +130,37 @@ impl SavedKeys {
             || format!("save the keys of {} to {}", data_dir.display(), self.file.display());
         match &self.store {
             Store::File { folder, name } => {
-                let _lock = folder.lock(name).with_context(|| in_use(&self.file))?;
-                let from = (&*data, Path::new(FILE));
-                Keys::copy(from, (&**folder, name), self.master.clone(), Arc::new(OsSeeds))
-                    .with_context(failed)
+                let _lock = folder.lock(Path::new(name)).with_context(|| in_use(&self.file))?;
+                let own = Reader::open(&*data, Path::new(FILE), &self.master);
+                own.and_then(|own| self.open(folder, name)?.add(&own)).with_context(failed)
             }
             Store::Object(object) => {
-                Ok(object.save_folder(&*data, &self.master).await.with_context(failed)?.keys)
+                object.save_folder(&data, &self.master).await.with_context(failed)
             }
         }
     }
 
-    /// Adds the content of the file to a stopped node. Returns the number of its keys.
-    pub(super) fn restore(&self, content: &[u8], data_dir: &Path) -> Result<usize> {
+    /// Adds the content of the copy to a stopped node. Returns the number of its keys.
+    pub(super) async fn restore(&self, data_dir: &Path) -> Result<usize> {
+        let first = self.part(0).await?;
         let data = RealStorage.disk(data_dir);
         let _lock = data.lock(Path::new(LOCK_FILE)).with_context(|| in_use(data_dir))?;
-        Ok(Keys::restore(
-            content,
-            (&*data, Path::new(FILE)),
-            self.master.clone(),
-            Arc::new(OsSeeds),
-        )?)
+        let keys = self.open(&data, FILE)?;
+        let mut count = 0;
+        self.read_from(first, |part| keys.add(part).map(|held| count = held)).await?;
+        Ok(count)
     }
 
-    /// Returns the content of the file, if it has all keys that are needed. The error lists the subjects of the others.
-    pub(super) async fn check(&self, needed: &Needed) -> Result<Bytes> {
+    /// Checks that the copy has all keys that are needed. The error lists the subjects of the others.
+    pub(super) async fn check(&self, needed: &Needed) -> Result<()> {
         let file = self.file.display();
-        let content = self.read().await?;
-        needed.keys.find_in(&content, &self.master).with_context(|| format!("read {file}"))?;
+        self.read_from(self.part(0).await?, |part| needed.keys.find_in(part)).await?;
         let subjects = needed.subjects();
         ensure!(
             subjects.is_empty(),
             "{file} lacks keys, so the events of these subjects cannot be read: {subjects}"
         );
-        Ok(content)
+        Ok(())
     }
 }
 

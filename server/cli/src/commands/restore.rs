@@ -117,18 +117,20 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     let refused =
         || format!("nothing was restored; name other keys, or restore {address} without --keys");
-    let keys = match keys {
-        Some(keys) => Some((keys.check(&needed).await.with_context(refused)?, keys)),
-        None => None,
-    };
+    if let Some(keys) = &keys {
+        keys.check(&needed).await.with_context(refused)?;
+    }
     restore.finish().await?;
     println!("restored {}", content(&owner, newest));
     let subjects = needed.subjects();
     if !subjects.is_empty() {
         println!("the events of these subjects cannot be read without their keys: {subjects}");
     }
-    if let Some((saved, keys)) = &keys {
-        println!("keys in {}: {}", data_dir.display(), keys.restore(saved, &data_dir)?);
+    if let Some(keys) = &keys {
+        let count = keys.restore(&data_dir).await.context(
+            "the log is restored, but not all keys; run `anabranch keys restore` before you start the node",
+        )?;
+        println!("keys in {}: {count}", data_dir.display());
     } else if has_keys || !subjects.is_empty() {
         println!("a backup has no keys of subjects: run `anabranch keys restore` first");
     }

@@ -85,7 +85,6 @@ pub(super) async fn encrypt(
         .await
     {
         Ok(encrypted) => Ok(Some(std::mem::replace(request, encrypted))),
-        Err(error @ KeyError::TooMany) => Err(refusal(error)),
         Err(error) => Err(Refusal::no_leader(format!(
             "the leader cannot store a key: {:#}",
             anyhow::Error::from(error)

@@ -91,6 +91,6 @@ impl Shard {
         let standing = self.state().region(|region| region.membership().status(asker));
         // A sealed region would never hear that a key is to be destroyed.
         let ahead = if standing == Some(Standing::Sealed) { 0 } else { KEYS_AT_ONCE };
-        Ok(keys.wrapped(&names, ahead))
+        keys.wrapped(&names, ahead).map_err(|error| Status::unavailable(error.to_string()))
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_backup::{Error, Offered, Owner, Place, Source, Writer};
-use anabranch_core::Incarnation;
 use anabranch_core::atlas::members::{Change, Decided};
+use anabranch_core::{Incarnation, Region};
 use anabranch_gossip::LiveTls;
 use anabranch_log::Record;
 use anabranch_proto::internal::BeginRequest;
@@ -32,7 +32,7 @@ pub(super) struct Sources {
     storage: Arc<dyn Storage>,
     tls: LiveTls,
     keys_to: Option<String>,
-    saved: Mutex<Option<Saved>>,
+    saved: Mutex<Saved>,
 }
 
 /// The log of one shard, as far as its keys are saved.
@@ -161,14 +161,15 @@ impl Sources {
         let save = async {
             let place = self.place(to)?;
             ensure!(
-                saved.is_none() || place.version(FILE).await?.is_some(),
+                !saved.has_succeeded() || place.version(FILE).await?.is_some(),
                 "their file is gone; is it mounted? To begin a new one, restart the nodes"
             );
             let is_chosen = self.check_writer(to).await?;
             self.claim(to, is_chosen.then_some(Writer::Chosen(self.life()?))).await?;
-            Ok(SavedObject { place, name: FILE.into() }.save(keys, saved.as_ref()).await?)
+            let format = self.shards[0].state().region(Region::format);
+            Ok(SavedObject { place, name: FILE.into() }.save(keys, format, &mut saved).await?)
         };
-        *saved = Some(save.await.with_context(|| format!("failed to save the keys to {to}"))?);
+        save.await.with_context(|| format!("failed to save the keys to {to}"))?;
         Ok(())
     }
 }

@@ -35,8 +35,8 @@ pub(super) struct Without<'a, V> {
     cut: Context,
     /// Events that have lost a conflict, if they are to be left out too.
     pub(super) losers: BTreeSet<Dot>,
-    /// Number of its keys that were destroyed, if it ever had any.
-    graves: Option<u64>,
+    /// Number that rises when one of its subjects is forgotten, if it ever had a key.
+    erasures: Option<u64>,
     /// Error of an event that was left out because its key is missing.
     failure: Cell<Option<StoreError>>,
 }
@@ -48,14 +48,14 @@ impl<'a, V: View> Without<'a, V> {
             stream,
             cut: view.region(|region| region.retention().deleted().of_stream(stream)),
             losers: BTreeSet::new(),
-            graves: view.keys().and_then(|keys| keys.graves_of(stream)),
+            erasures: view.keys().and_then(|keys| keys.erasures_of(stream)),
             failure: Cell::new(None),
         }
     }
 
     /// Returns the size of the cut. The cut only grows, so equal sizes mean equal cuts.
     pub(super) fn size(&self) -> u64 {
-        self.cut.events() + self.graves.map_or(0, |graves| PRIVATE + graves)
+        self.cut.events() + self.erasures.map_or(0, |erasures| PRIVATE + erasures)
     }
 
     /// Returns false if surely no event of the stream is purged.

@@ -213,7 +213,10 @@ impl AtRest {
 
 fn read(plain: &dyn Disk) -> io::Result<Option<Vec<u8>>> {
     match plain.open(Path::new(FILE), OpenMode::Read) {
-        Ok(file) => super::file::content(&*file).map(Some),
+        Ok(file) => {
+            let mut bytes = vec![0; file.len()? as usize];
+            file.read_exact_at(0, &mut bytes).map(|()| Some(bytes))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }

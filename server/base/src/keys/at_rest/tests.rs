@@ -24,7 +24,10 @@ fn write(disk: &dyn Disk, name: &str, bytes: &[u8]) {
 }
 
 fn content(disk: &dyn Disk, name: &str) -> Vec<u8> {
-    super::super::file::content(&*disk.open(Path::new(name), OpenMode::Read).unwrap()).unwrap()
+    let file = disk.open(Path::new(name), OpenMode::Read).unwrap();
+    let mut bytes = vec![0; file.len().unwrap() as usize];
+    file.read_exact_at(0, &mut bytes).unwrap();
+    bytes
 }
 
 #[test]

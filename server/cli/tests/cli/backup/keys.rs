@@ -1,5 +1,11 @@
 //! Backups whose events need the keys of subjects.
 
+use std::sync::Arc;
+
+use anabranch_backup::Place;
+use anabranch_core::format::Format;
+use anabranch_server::env::{OsSeeds, RealStorage, Storage};
+use anabranch_server::keys::{FILE, Keys, Saved, SavedObject, Sizes};
 use tempfile::TempDir;
 
 use super::*;
@@ -67,6 +73,34 @@ fn one_command_saves_events_and_keys_and_one_restores_them() {
     destroy(&mut eu);
     renumber(&eu, 2);
     at(&eu, &format!("restore {place} --as installation --keys {keys}"));
+    eu.start();
+    assert!(at(&eu, "read --all").contains("Lovelace"));
+    assert!(!at(&eu, "status").contains("lacks keys"));
+}
+
+#[tokio::test]
+async fn keys_in_several_parts_are_restored_and_a_missing_part_is_named() {
+    let (dir, mut eu, place, _) = with_old_keys();
+    (0..8).for_each(|nth| {
+        drop(at(&eu, &format!(r#"append p-{nth} Named --subject q{nth} --data 7"#)))
+    });
+    at(&eu, &format!("backup create {place}"));
+    eu.stop();
+    let (disk, master) = (RealStorage.disk(&eu.data()), [0xab; 32].into());
+    let own = Keys::open(disk, FILE.as_ref(), master, Arc::new(OsSeeds), Sizes::TINY).unwrap();
+    let folder = Place::open(dir.path().to_str().unwrap()).unwrap();
+    let object = SavedObject { place: folder, name: "parts".into() };
+    assert_eq!(object.save(&own, Format::NEWEST, &mut Saved::default()).await.unwrap(), 10);
+
+    let [keys, last, aside] = ["parts", "parts.2", "aside"].map(|name| dir.path().join(name));
+    refused(&eu, &format!("keys save {}", keys.display()), "only the first part");
+    destroy(&mut eu);
+    renumber(&eu, 2);
+    let restore = format!("restore {place} --as installation --keys {}", keys.display());
+    std::fs::rename(&last, &aside).unwrap();
+    refused(&eu, &restore, "parts.2");
+    std::fs::rename(&aside, &last).unwrap();
+    assert!(at(&eu, &restore).contains(": 10\n"));
     eu.start();
     assert!(at(&eu, "read --all").contains("Lovelace"));
     assert!(!at(&eu, "status").contains("lacks keys"));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anabranch_base::keys::{Keys, names_in};
+use anabranch_base::keys::{KeyError, Keys, names_in};
 use anabranch_core::region::Region;
 use anabranch_core::{Command, Format};
 use anabranch_raft::{
@@ -20,7 +20,10 @@ impl Snapshots for Checkpointer {
         let keys = self.state.keys().cloned();
         let parts = std::iter::from_fn(move || source.next_chunk()).map(move |next| {
             let (number, chunk) = next?;
-            Ok(SnapshotPart { chunk: chunk.encode(number), keys: wrapped(keys.as_deref(), &chunk) })
+            Ok(SnapshotPart {
+                chunk: chunk.encode(number),
+                keys: wrapped(keys.as_deref(), &chunk)?,
+            })
         });
         Ok((resume, Box::new(parts)))
     }
@@ -35,8 +38,8 @@ impl Snapshots for Checkpointer {
 }
 
 /// Returns the keys and graves of the payloads in a chunk.
-fn wrapped(keys: Option<&Keys>, chunk: &Chunk) -> Bytes {
-    let (Some(keys), Chunk::Commands(commands)) = (keys, chunk) else { return Bytes::new() };
+fn wrapped(keys: Option<&Keys>, chunk: &Chunk) -> Result<Bytes, KeyError> {
+    let (Some(keys), Chunk::Commands(commands)) = (keys, chunk) else { return Ok(Bytes::new()) };
     let bundles = commands.iter().flat_map(Command::bundles);
     keys.wrapped(&bundles.flat_map(|placed| names_in(&placed.bundle)).collect(), 0)
 }
