@@ -334,6 +334,9 @@ impl<V: View> Reader<V> {
     fn frame(&mut self, content: Content) -> Frame {
         self.spoke = Instant::now();
         let mut covered = self.covered().cloned();
+        // A deletion may have hidden events before the reader has come to it.
+        let (_, given) = self.walk.as_ref().expect("no step is under way");
+        let needs_later_event = !self.told.covers(&given.before);
         if let Some(covered) = &mut covered {
             if let Some(passed) = &self.passed {
                 covered.merge(&passed.cut);
@@ -353,7 +356,7 @@ impl<V: View> Reader<V> {
         let cursor = covered.map(|context| {
             let cursor = Cursor { order: self.spec.order, context };
             // A reader of everything moves through a batch faster without the note.
-            if self.spec.sends_runs() && given.cursor == cursor.context {
+            if self.spec.sends_runs() && !needs_later_event && given.cursor == cursor.context {
                 cursor
             } else {
                 cursor.with_given(before.clone(), given.cursor.clone())

@@ -73,3 +73,25 @@ async fn a_cursor_of_a_guest_needs_the_deletion_that_has_hidden_an_event() {
     let cursor = read.last().unwrap().cursor.as_ref().unwrap();
     assert_eq!(cursor.context.given().seq(&origin("eu")), Seq(2));
 }
+
+#[tokio::test]
+async fn a_cursor_within_a_batch_needs_a_deletion_that_comes_later_in_that_batch() {
+    let eu = Site::new("eu", &["eu", "us"], 4);
+    let deleted = anabranch_core::retention::DELETED;
+    let events =
+        [("order-1", "Placed"), ("visit-1", "Seen"), ("visit-1", "Seen"), ("order-1", deleted)];
+    for (ms, (stream, kind)) in (1..).zip(events) {
+        eu.append(ms, vec![vec![event(stream, kind, 0)]]);
+    }
+    let spec = Spec { runs: true, ..Spec::of(Target::All) };
+    // With small batches, an earlier one has passed the deleted event.
+    for batch_bytes in [1, 200, 400, Tuning::DEFAULT.batch_bytes] {
+        let mut start = Context::new();
+        for frame in frames(&eu, &spec, &Tuning { batch_bytes, ..Tuning::DEFAULT }).await {
+            let end = Cursor::decode(frame.cursor.unwrap().encode()).unwrap();
+            let given = end.before_batch(start).context.given();
+            assert_eq!(given.seq(&origin("eu")), Seq(4), "batches of {batch_bytes} bytes");
+            start = end.context;
+        }
+    }
+}
