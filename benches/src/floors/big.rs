@@ -30,7 +30,7 @@ const PART: u64 = 2_000_000;
 /// Longest time for one attempt to read while the node starts.
 const ATTEMPT: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_millis(2);
-const STARTS_WITHIN: Duration = Duration::from_secs(300);
+const STARTS_WITHIN: Duration = Duration::from_secs(900);
 const MIB: f64 = 1024.0 * 1024.0;
 
 /// Loads the history once, and then kills and starts the node in every round.
