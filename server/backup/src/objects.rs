@@ -130,6 +130,17 @@ impl Place {
         }
     }
 
+    /// Returns the names of the files in this place.
+    pub async fn files(&self) -> Result<Vec<String>, Error> {
+        let listed = self.wait(0, self.store.list_with_delimiter(Some(&self.path("")))).await??;
+        Ok(listed
+            .objects
+            .iter()
+            .filter_map(|it| it.location.filename())
+            .map(str::to_owned)
+            .collect())
+    }
+
     /// Returns the names of the folders in this place.
     pub(crate) async fn folders(&self) -> Result<Vec<String>, Error> {
         let listed = self.wait(0, self.store.list_with_delimiter(Some(&self.path("")))).await??;

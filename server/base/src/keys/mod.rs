@@ -29,7 +29,7 @@ pub use master::{Master, MasterSource, parse_keys};
 pub use payload::{Plain, may_be_encrypted, names_in, plain};
 pub use reader::Reader;
 pub use record::Name;
-pub use saved::{Saved, SavedError, SavedObject, part_name};
+pub use saved::{Saved, SavedError, SavedObject, part_name, part_number};
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -108,7 +108,8 @@ pub enum KeyError {
     Undecodable(#[from] DecodeError),
     /// The file is the first of several parts, so it cannot be changed by itself.
     #[error(
-        "this file is only the first part of a saved copy of keys; `anabranch keys restore` reads all parts"
+        "this file is only the first part of the keys that a schedule has saved. Give `anabranch keys save` another \
+         file, and use `anabranch keys restore` to copy all parts to a node"
     )]
     InParts,
     /// The file or its index has failed after the start. The node must stop.

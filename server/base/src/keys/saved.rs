@@ -31,6 +31,9 @@ pub enum SavedError {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] Error),
+    /// The part before this one says that the copy continues.
+    #[error("the part {0} of the saved keys is missing")]
+    MissingPart(String),
     /// The keys or their copy cannot be read.
     #[error(transparent)]
     Keys(#[from] KeyError),
@@ -78,6 +81,11 @@ pub fn part_name(name: &str, nth: usize) -> String {
     if nth == 0 { name.to_owned() } else { format!("{name}.{nth}") }
 }
 
+/// Returns the number of the part of `name` that has this file name, unless it is the first part.
+pub fn part_number(name: &str, file: &str) -> Option<usize> {
+    file.strip_prefix(name)?.strip_prefix('.')?.parse().ok()
+}
+
 impl Saved {
     /// Returns true once the keys were saved.
     pub fn has_succeeded(&self) -> bool {
@@ -88,8 +96,10 @@ impl Saved {
 impl SavedObject {
     /// Downloads a part.
     pub async fn part(&self, nth: usize, master: &Master) -> Result<Reader, SavedError> {
-        let bytes = self.place.get(&part_name(&self.name, nth), BYTES_MAX).await?;
-        Ok(Reader::of(Content::Bytes(bytes), master)?)
+        match self.place.get(&part_name(&self.name, nth), BYTES_MAX).await {
+            Err(Error::Missing { file }) if nth > 0 => Err(SavedError::MissingPart(file)),
+            bytes => Ok(Reader::of(Content::Bytes(bytes?), master)?),
+        }
     }
 
     /// Adds the keys of this node, and drops those of forgotten subjects. `format` is that of the node's log. Returns the
@@ -134,7 +144,7 @@ impl SavedObject {
             Ok(_) => saved.has_succeeded = true,
             // The catalog may be damaged.
             Err(SavedError::Keys(_)) => saved.known = None,
-            Err(SavedError::Store(_)) => {}
+            Err(SavedError::Store(_) | SavedError::MissingPart(_)) => {}
         }
         updated
     }

@@ -301,7 +301,7 @@ async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
     if let Some(keys) = keys {
         keys.check(&needed).await?;
     }
-    let subjects = needed.subjects();
+    let subjects = needed.subjects(Needed::NAMED);
     if subjects.is_empty() {
         println!("whole: the backup holds {}", describe(&manifest));
     } else {

@@ -1,16 +1,19 @@
 //! `anabranch keys`.
 
 use std::ffi::OsStr;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anabranch_backup::Place;
-use anabranch_log::disk::Disk;
+use anabranch_log::disk::{Disk, Lock};
 use anabranch_server::config::Config;
 use anabranch_server::env::{OsSeeds, RealStorage, Storage};
 use anabranch_server::identity::LOCK_FILE;
-use anabranch_server::keys::{FILE, KeyError, Keys, Master, Reader, SavedObject, Sizes, part_name};
-use anyhow::{Context, Result, ensure};
+use anabranch_server::keys::{
+    FILE, KeyError, Keys, Master, Reader, SavedObject, Sizes, part_name, part_number,
+};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::Exit;
 use super::backup::Needed;
@@ -91,7 +94,7 @@ impl SavedKeys {
 
     /// Opens a part of the copy. A small copy has only part 0.
     pub(super) async fn part(&self, nth: usize) -> Result<Reader> {
-        let failed = || format!("read {}", part_name(&self.file.to_string_lossy(), nth));
+        let failed = || format!("read {}", self.name_of(nth));
         match &self.store {
             Store::File { folder, name } => {
                 let path = part_name(name, nth);
@@ -101,21 +104,48 @@ impl SavedKeys {
         }
     }
 
-    /// Gives `take` the first part, and then the others.
-    async fn read_from(
-        &self,
-        mut part: Reader,
-        mut take: impl FnMut(&Reader) -> Result<(), KeyError>,
-    ) -> Result<()> {
-        for nth in 0.. {
-            let name = part_name(&self.file.to_string_lossy(), nth);
-            take(&part).with_context(|| format!("read the keys in {name}"))?;
-            if !part.continues() {
+    /// Gives `take` each part that can be opened. Fails at the end if one was not taken.
+    async fn read(&self, mut take: impl FnMut(&Reader) -> Result<()>) -> Result<()> {
+        let mut failures = Vec::new();
+        let mut parts = 0;
+        loop {
+            let read = self.part(parts).await.and_then(|part| {
+                take(&part).with_context(|| format!("use the keys in {}", self.name_of(parts)))?;
+                Ok(part.continues())
+            });
+            parts += 1;
+            let continues = match read {
+                Ok(continues) => continues,
+                Err(error) => {
+                    failures.push(error);
+                    self.has_part_from(parts).await
+                }
+            };
+            if !continues {
                 break;
             }
-            part = self.part(nth + 1).await?;
         }
-        Ok(())
+        let failed = failures.len();
+        match failures.into_iter().next() {
+            None => Ok(()),
+            Some(error) if parts == 1 => Err(error),
+            Some(error) => Err(error.context(format!(
+                "{failed} of {parts} parts of the saved keys cannot be used; another region may have saved the same keys"
+            ))),
+        }
+    }
+
+    /// Returns true if a listing shows this part or a later one.
+    async fn has_part_from(&self, nth: usize) -> bool {
+        let (name, files) = match &self.store {
+            Store::File { folder, name } => (name, folder.list(Path::new("")).ok()),
+            Store::Object(object) => (&object.name, object.place.files().await.ok()),
+        };
+        files.iter().flatten().any(|file| part_number(name, file) >= Some(nth))
+    }
+
+    fn name_of(&self, nth: usize) -> String {
+        part_name(&self.file.to_string_lossy(), nth)
     }
 
     fn open(&self, disk: &Arc<dyn Disk>, name: &str) -> Result<Keys, KeyError> {
@@ -130,7 +160,7 @@ impl SavedKeys {
             || format!("save the keys of {} to {}", data_dir.display(), self.file.display());
         match &self.store {
             Store::File { folder, name } => {
-                let _lock = folder.lock(Path::new(name)).with_context(|| in_use(&self.file))?;
+                let _lock = lock(&**folder, name, &self.file, "another command is saving to it")?;
                 let own = Reader::open(&*data, Path::new(FILE), &self.master);
                 own.and_then(|own| self.open(folder, name)?.add(&own)).with_context(failed)
             }
@@ -142,20 +172,30 @@ impl SavedKeys {
 
     /// Adds the content of the copy to a stopped node. Returns the number of its keys.
     pub(super) async fn restore(&self, data_dir: &Path) -> Result<usize> {
-        let first = self.part(0).await?;
         let data = RealStorage.disk(data_dir);
-        let _lock = data.lock(Path::new(LOCK_FILE)).with_context(|| in_use(data_dir))?;
-        let keys = self.open(&data, FILE)?;
-        let mut count = 0;
-        self.read_from(first, |part| keys.add(part).map(|held| count = held)).await?;
-        Ok(count)
+        let _lock = lock(&*data, LOCK_FILE, data_dir, "stop the node first")?;
+        let (mut keys, mut count) = (None, 0);
+        let read = self.read(|part| {
+            let keys = match &keys {
+                Some(keys) => keys,
+                None => keys.insert(self.open(&data, FILE)?),
+            };
+            count = keys.add(part)?;
+            Ok(())
+        });
+        match read.await {
+            Err(error) if count > 0 => {
+                Err(error.context(format!("not all keys were restored; the node now has {count}")))
+            }
+            read => read.map(|()| count),
+        }
     }
 
     /// Checks that the copy has all keys that are needed. The error lists the subjects of the others.
     pub(super) async fn check(&self, needed: &Needed) -> Result<()> {
         let file = self.file.display();
-        self.read_from(self.part(0).await?, |part| needed.keys.find_in(part)).await?;
-        let subjects = needed.subjects();
+        self.read(|part| Ok(needed.keys.find_in(part)?)).await?;
+        let subjects = needed.subjects(usize::MAX);
         ensure!(
             subjects.is_empty(),
             "{file} lacks keys, so the events of these subjects cannot be read: {subjects}"
@@ -164,6 +204,13 @@ impl SavedKeys {
     }
 }
 
-fn in_use(path: &Path) -> String {
-    format!("{} is in use, or cannot be written", path.display())
+/// Locks the file `name`, which guards `guarded`.
+fn lock(disk: &dyn Disk, name: &str, guarded: &Path, if_in_use: &str) -> Result<Lock> {
+    let guarded = guarded.display();
+    match disk.lock(Path::new(name)) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            bail!("{guarded} is in use; {if_in_use}")
+        }
+        locked => locked.with_context(|| format!("{guarded} cannot be written")),
+    }
 }

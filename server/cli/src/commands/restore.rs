@@ -11,6 +11,7 @@ use anabranch_server::utc::utc;
 use anyhow::{Context, Result, anyhow, ensure};
 
 use super::backup::{Needed, RemoteLog, content, saved_keys, scheduled};
+use super::keys::SavedKeys;
 use super::members::Region;
 use super::{Exit, WrongUsage};
 
@@ -122,20 +123,31 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     restore.finish().await?;
     println!("restored {}", content(&owner, newest));
-    let subjects = needed.subjects();
+    restore_keys(keys.as_ref(), &needed, &data_dir, has_keys).await?;
+    println!("{}", next_step(args.scope, node, &region, has_schedule));
+    Ok(Exit::Done)
+}
+
+/// Copies the keys into the restored directory, or says that they are missing.
+async fn restore_keys(
+    keys: Option<&SavedKeys>,
+    needed: &Needed,
+    data_dir: &Path,
+    has_master_key: bool,
+) -> Result<()> {
+    let subjects = needed.subjects(Needed::NAMED);
     if !subjects.is_empty() {
         println!("the events of these subjects cannot be read without their keys: {subjects}");
     }
-    if let Some(keys) = &keys {
-        let count = keys.restore(&data_dir).await.context(
+    if let Some(keys) = keys {
+        let count = keys.restore(data_dir).await.context(
             "the log is restored, but not all keys; run `anabranch keys restore` before you start the node",
         )?;
         println!("keys in {}: {count}", data_dir.display());
-    } else if has_keys || !subjects.is_empty() {
+    } else if has_master_key || !subjects.is_empty() {
         println!("a backup has no keys of subjects: run `anabranch keys restore` first");
     }
-    println!("{}", next_step(args.scope, node, &region, has_schedule));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Refuses to leave out events that are stamped in the future, since they may have been appended before `until_ms`.

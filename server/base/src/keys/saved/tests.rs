@@ -134,7 +134,7 @@ async fn saving_writes_only_the_parts_that_change_and_a_missing_part_is_an_error
         secrets(&object, [8; 32]).await.map(drop),
         object.save(&other, NEWEST, &mut Saved::default()).await.map(drop),
     ] {
-        assert!(matches!(failed, Err(SavedError::Store(Error::Missing { .. }))));
+        assert!(matches!(failed, Err(SavedError::MissingPart(name)) if name == "keys.4"));
     }
 }
 

@@ -24,6 +24,9 @@ pub struct Needed {
 }
 
 impl Needed {
+    /// Number of subjects that a hint names.
+    pub const NAMED: usize = 1_000;
+
     pub fn note(&self, records: &[Record]) {
         records.iter().filter_map(command_in).for_each(|command| self.note_command(&command));
     }
@@ -42,9 +45,12 @@ impl Needed {
         }
     }
 
-    /// Lists the subjects of the keys, with commas between them.
-    pub fn subjects(&self) -> String {
-        Vec::from_iter(self.keys.subjects(None).iter().map(|subject| clean(subject))).join(", ")
+    /// Lists the subjects of the keys, with commas between them. Only counts those after the first `most`.
+    pub fn subjects(&self, most: usize) -> String {
+        let all = self.keys.subjects(None);
+        let mut named = Vec::from_iter(all.iter().take(most).map(|it| clean(it).to_string()));
+        named.extend((all.len() > most).then(|| format!("and {} more", all.len() - most)));
+        named.join(", ")
     }
 
     /// Counts the withheld payloads, if there are any.

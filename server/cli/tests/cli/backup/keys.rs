@@ -92,14 +92,17 @@ async fn keys_in_several_parts_are_restored_and_a_missing_part_is_named() {
     let object = SavedObject { place: folder, name: "parts".into() };
     assert_eq!(object.save(&own, Format::NEWEST, &mut Saved::default()).await.unwrap(), 10);
 
-    let [keys, last, aside] = ["parts", "parts.2", "aside"].map(|name| dir.path().join(name));
+    let [keys, middle, aside] = ["parts", "parts.1", "aside"].map(|name| dir.path().join(name));
     refused(&eu, &format!("keys save {}", keys.display()), "only the first part");
     destroy(&mut eu);
     renumber(&eu, 2);
     let restore = format!("restore {place} --as installation --keys {}", keys.display());
-    std::fs::rename(&last, &aside).unwrap();
-    refused(&eu, &restore, "parts.2");
-    std::fs::rename(&aside, &last).unwrap();
+    std::fs::rename(&middle, &aside).unwrap();
+    refused(&eu, &restore, "1 of 3 parts");
+    let other = tempfile::tempdir().unwrap();
+    let partly = format!("keys restore {} --data-dir {}", keys.display(), other.path().display());
+    refused(&eu, &partly, "the node now has 5");
+    std::fs::rename(&aside, &middle).unwrap();
     assert!(at(&eu, &restore).contains(": 10\n"));
     eu.start();
     assert!(at(&eu, "read --all").contains("Lovelace"));
