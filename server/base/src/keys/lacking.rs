@@ -1,6 +1,6 @@
 //! Keys that events need, and that are not at hand. That happens if a log is restored with older keys, or with none.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anabranch_core::subject::STREAM_PREFIX;
@@ -8,15 +8,15 @@ use anabranch_core::{Command, DecodeError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::record::SubjectHash;
+use super::record::{KeyId, Record};
 use super::table::Table;
 use super::{KeyError, Keys, Name, Reader, names_in, streams_that_may_forget};
 
 /// Names of such keys.
 #[derive(Default)]
 pub struct Lacking {
-    names: Mutex<BTreeSet<Name>>,
-    /// Subjects that the log forgets, if there are no keys that know of them.
+    names: Mutex<BTreeMap<KeyId, Name>>,
+    /// Subjects that the log or a saved file forgets, if there are no keys that know of them.
     forgotten: Mutex<BTreeSet<Arc<str>>>,
 }
 
@@ -39,7 +39,7 @@ impl Lacking {
     /// Returns the subjects whose events cannot be read with `keys`.
     pub fn subjects(&self, keys: Option<&Keys>) -> BTreeSet<Arc<str>> {
         self.prune(keys.map(|keys| &keys.table));
-        self.names.lock().iter().map(|name| Arc::clone(&name.subject)).collect()
+        self.names.lock().values().map(|name| Arc::clone(&name.subject)).collect()
     }
 
     /// Removes the keys that a file has, and those of the subjects that it knows to be forgotten.
@@ -47,24 +47,22 @@ impl Lacking {
     /// # Errors
     /// [`KeyError::Damaged`], [`KeyError::Disk`].
     pub fn find_in(&self, saved: &Reader) -> Result<(), KeyError> {
-        let mut names = self.names.lock();
-        let mut ids = BTreeSet::from_iter(names.iter().map(|name| name.id));
         for stored in saved.all() {
-            ids.remove(&stored?.record.name.id);
+            let Record { name, secret } = stored?.record;
+            self.names.lock().remove(&name.id);
+            self.forgotten.lock().extend(secret.is_none().then_some(name.subject));
         }
-        names
-            .retain(|it| ids.contains(&it.id) && !saved.is_forgotten(SubjectHash::of(&it.subject)));
         Ok(())
     }
 
     pub(super) fn add(&self, names: impl IntoIterator<Item = Name>) {
-        self.names.lock().extend(names);
+        self.names.lock().extend(names.into_iter().map(|name| (name.id, name)));
     }
 
     /// Removes the keys that `table` has, and those of forgotten subjects.
     fn prune(&self, table: Option<&Table>) {
         let forgotten = self.forgotten.lock();
-        self.names.lock().retain(|name| {
+        self.names.lock().retain(|_, name| {
             !forgotten.contains(&name.subject) && table.is_none_or(|table| table.misses(name))
         });
     }
@@ -72,7 +70,7 @@ impl Lacking {
     /// Returns the names as bytes; none if there is no name.
     pub fn encode(&self) -> Bytes {
         self.prune(None);
-        Name::encode_all(&self.names.lock().iter().cloned().collect::<Vec<_>>())
+        Name::encode_all(&self.names.lock().values().cloned().collect::<Vec<_>>())
     }
 
     /// Adds the result of [`encode`](Self::encode).
