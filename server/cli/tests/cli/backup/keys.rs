@@ -94,6 +94,8 @@ async fn keys_in_several_parts_are_restored_and_a_missing_part_is_named() {
 
     let [keys, middle, aside] = ["parts", "parts.1", "aside"].map(|name| dir.path().join(name));
     refused(&eu, &format!("keys save {}", keys.display()), "only the first part");
+    drop(own);
+    eu.start();
     destroy(&mut eu);
     renumber(&eu, 2);
     let restore = format!("restore {place} --as installation --keys {}", keys.display());
