@@ -16,7 +16,7 @@ use super::{KeyError, Keys, Name, Reader, names_in, streams_that_may_forget};
 #[derive(Default)]
 pub struct Lacking {
     names: Mutex<BTreeMap<KeyId, Name>>,
-    /// Subjects that the log or a saved file forgets, if there are no keys that know of them.
+    /// Subjects that the log or a saved file forgets. A caller with [`Keys`] asks those instead.
     forgotten: Mutex<BTreeSet<Arc<str>>>,
 }
 

@@ -112,6 +112,10 @@ impl Reader {
     pub(super) fn mark(&self) -> u64 {
         self.ends.read().0
     }
+    /// Returns the offset at which reading ends.
+    pub(super) fn end(&self) -> u64 {
+        self.ends.read().1
+    }
     /// Notes the end of the last record. All of them are durable.
     pub(super) fn set_end(&self, end: u64) {
         *self.ends.write() = (end, end);

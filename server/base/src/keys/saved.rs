@@ -173,7 +173,9 @@ impl SavedObject {
     }
 
     async fn update(&self, own: &Source<'_>, known: &mut Known) -> Result<(), SavedError> {
-        loop {
+        // Later keys wait for the next call. Under a steady load, this one would never end.
+        let goal = own.reader.end();
+        while known.copied < goal || known.version.is_none() {
             let is_split = known.last() > 0 || own.format.allows(Feature::KEY_PARTS);
             let limit = if is_split { own.sizes.part_bytes } else { UNSPLIT_BYTES };
             let room = limit.checked_sub(known.last_bytes).filter(|room| *room > 0);

@@ -150,3 +150,19 @@ async fn a_copy_stays_in_one_part_until_the_upgrade_is_finalized() {
     assert_eq!(object.save(&keys, NEWEST, &mut saved).await.unwrap(), 21);
     assert_eq!(Vec::from_iter(files(&folder).values().map(|part| part[0])), [2, 1]);
 }
+
+#[tokio::test]
+async fn saving_ends_although_keys_keep_coming() {
+    let (_folder, object) = object();
+    let keys = node(1, MASTER.into()).1;
+    let mut saved = Saved::default();
+    let mut saving = std::pin::pin!(object.save(&keys, NEWEST, &mut saved));
+    let mut made = 0;
+    let count = std::future::poll_fn(|context| {
+        made += 1;
+        assert!(made < 300, "the log's backup waits for this");
+        append(&keys, &format!("p{made}"), "s-1").unwrap();
+        saving.as_mut().poll(context)
+    });
+    assert!(count.await.unwrap() >= 1);
+}
