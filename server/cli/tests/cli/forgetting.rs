@@ -19,7 +19,7 @@ fn set_master_key(node: &Region) {
     node.configure(&format!("master-key-command = [\"echo\", \"{}\"]", "ab".repeat(32)));
 }
 
-fn restart_with_master_key(node: &mut Region) {
+pub fn restart_with_master_key(node: &mut Region) {
     node.stop();
     set_master_key(node);
     node.start();

@@ -5,7 +5,8 @@ use anabranch_client::{Expect, event};
 use crate::deleting::is_in_log;
 use crate::groups::client;
 use crate::lifecycle::{agree, at, try_at};
-use crate::region::{Region, eventually, one_region, three_regions};
+use crate::region::{Region, eventually, one_region, three_regions, two_regions};
+use crate::{anabranch, run, text};
 
 fn purge_eagerly(region: &mut Region) {
     region.stop();
@@ -60,6 +61,30 @@ async fn a_purge_waits_for_a_parked_region_and_the_order_goes_on_from_its_base()
         .expect(Expect::Revision(1_000))
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn a_removed_region_that_lacks_purged_events_is_recovered_without_a_false_warning() {
+    let (_dir, [mut eu, mut us]) = two_regions();
+    at(&eu, "append kept-1 Noted --regions 2");
+    us.stop();
+    at(&eu, "append lost-1 Noted");
+    eu.kill();
+    us.start();
+    at(&us, "regions remove eu --accept-loss test");
+    purge_eagerly(&mut us);
+    for stream in ["gone-1", "gone-2"] {
+        fill(&us, stream).await;
+        at(&us, &format!("delete {stream}"));
+    }
+    eventually("us purges", || first_entry(&us) > 1);
+
+    eu.spawn(anabranch::<&str>([]));
+    let is_learner = |said: String| said.contains("learner");
+    eventually("eu steps down", || try_at(&eu, "regions list").is_ok_and(is_learner));
+    let said = run(["regions", "recover", "--from", &eu.endpoint, "-e", &us.endpoint]);
+    assert!(text(&said.stdout).ends_with("appended: 1\n"), "{said:?}");
+    assert!(!text(&said.stderr).contains("may still accept appends"), "{said:?}");
 }
 
 #[tokio::test]

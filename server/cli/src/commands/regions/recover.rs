@@ -3,6 +3,7 @@
 mod appends;
 mod copies;
 mod known;
+mod objection;
 mod outputs;
 mod warnings;
 
@@ -14,6 +15,7 @@ use anabranch_client::{
 };
 use anabranch_core::kafka::{GROUP_PREFIX, TRANSACTION_PREFIX, WHOLE_EVERY};
 use anabranch_core::residency::Holders;
+use anabranch_core::retention::is_marker;
 use anabranch_core::subject;
 use anabranch_proto::convert::required;
 use anabranch_server::kafka::recovery::{Fate, LostCommits};
@@ -24,6 +26,7 @@ use tokio::time::{Instant, sleep};
 use self::appends::{LostAppend, LostAppends};
 use self::copies::{APPENDED, append_all};
 use self::known::Known;
+use self::objection::{Objection, keep_together};
 use self::outputs::Outputs;
 use super::branches::Forks;
 use super::say;
@@ -147,6 +150,7 @@ impl Recovery<'_> {
             }
             objections.push(self.objection(event, fate, as_output).await?);
         }
+        keep_together(&mut events, &mut objections);
         let wanted = events.iter().zip(&objections).filter(|(_, objection)| objection.is_none());
         let wanted = Vec::from_iter(wanted.map(|(event, _)| event));
         let overtaken = wanted.iter().filter(|event| self.known.has_overtaken(event));
@@ -158,7 +162,8 @@ impl Recovery<'_> {
         };
         let mut of_wanted = outcomes.iter().copied();
         for (event, objection) in events.iter().zip(&objections) {
-            let outcome = objection.as_deref().or_else(|| of_wanted.next()).unwrap_or_default();
+            let reason = objection.as_ref().map(Objection::reason);
+            let outcome = reason.or_else(|| of_wanted.next()).unwrap_or_default();
             println!("{}  {}  {}  {outcome}", event.dot, clean(&event.stream), clean(&event.kind));
         }
         Ok(outcomes.iter().filter(|outcome| **outcome == APPENDED).count())
@@ -170,7 +175,7 @@ impl Recovery<'_> {
         event: &mut Event,
         fate: Option<Fate>,
         as_output: Option<&'static str>,
-    ) -> Result<Option<String>> {
+    ) -> Result<Option<Objection>> {
         let is_of_the_store = event.stream.starts_with('$')
             || (event.kind.starts_with('$') && *event.kind != *LINK && !self.forks.carries(event));
         let holders = take_holders(&mut event.metadata);
@@ -179,21 +184,24 @@ impl Recovery<'_> {
         } else if fate == Some(Fate::Interrupted) {
             "left out: its transaction was not committed in full"
         } else if event.is_withheld() {
-            "left out: the removed region lacks its payload"
+            let reason = "left out: the removed region lacks its payload";
+            return Ok(Some(Objection::Blocked(reason.to_owned())));
+        } else if is_marker(&event.kind) && is_of_the_store {
+            "left out: it is a deletion; repeat it if you still want it"
         } else if is_of_the_store && !event.stream.starts_with(subject::STREAM_PREFIX) {
             "left out: it rests on what only the removed region knew"
         } else if let Some(reason) = as_output {
             reason
-        } else if is_forgotten(self.member, event).await? {
-            "left out: its subject is forgotten"
         } else if let Some(reason) = self.known.objection(self.member, event).await? {
             reason
         } else if !self.known.ends(event).iter().all(|end| self.forks.has_held(event, end)) {
             "left out: its counter was deleted in the meantime"
+        } else if let Some(reason) = barred(event, holders.as_ref(), &self.rules, self.region) {
+            return Ok(Some(Objection::Blocked(reason)));
         } else {
-            return Ok(barred(event, holders.as_ref(), &self.rules, self.region));
+            return Ok(is_forgotten(self.member, event).await?.then_some(Objection::Forgotten));
         };
-        Ok(Some(reason.to_owned()))
+        Ok(Some(Objection::Unwanted(reason)))
     }
 }
 

@@ -3,6 +3,7 @@
 use anabranch_client::{Appended, Client, EventId, ProducerId, event};
 
 use super::{at, try_at};
+use crate::forgetting::restart_with_master_key;
 use crate::region::{Region, eventually, two_regions};
 use crate::{anabranch, run, text};
 
@@ -114,6 +115,45 @@ async fn a_retry_that_comes_after_the_recovery_is_not_written_again() {
     }
     assert_eq!(counts, [1, 1, 1, 1, 2]);
     assert_eq!(read("from-1").await[0].id(), id);
+}
+
+#[tokio::test]
+async fn an_append_is_recovered_whole_or_not_at_all() {
+    let (_dir, mut regions) = two_regions();
+    regions.iter_mut().for_each(restart_with_master_key);
+    let [eu, us] = &mut regions;
+    at(eu, "residency set scan eu --wait=60");
+    us.stop();
+    let client = client_of(eu);
+    let opened = event("Opened").subject("p1").payload("Ada");
+    client.append("loan-1", opened).and("count-loans", event("Counted")).await.unwrap();
+    client.append("scan-1", event("Taken")).and("count-scans", event("Counted")).await.unwrap();
+    transfer(&client, 3, None).await;
+    at(eu, "append note-1 Noted");
+    at(eu, "delete note-1");
+    eu.kill();
+    us.start();
+    at(us, "regions remove eu --accept-loss test --lose-payloads");
+    at(us, "forget p1");
+
+    let client = client_of(us);
+    client.producer_with(ProducerId([3; 16]), 1, 1).append("fenced-1", event("New")).await.unwrap();
+    eu.spawn(anabranch::<&str>([]));
+    let recover = format!("regions recover --from {}", eu.endpoint);
+    eventually("the lost events are recovered", || try_at(us, &recover).is_ok());
+    let again = at(us, &recover);
+
+    let read = async |stream| client.read_stream(stream).collect().await.unwrap();
+    let stamps = async |stream| Vec::from_iter(read(stream).await.iter().map(|one| one.stamp));
+    let mut are_together = Vec::new();
+    for (one, other) in [("loan-1", "count-loans"), ("scan-1", "count-scans"), ("from-3", "to-3")] {
+        are_together.push((stamps(one).await == stamps(other).await, stamps(other).await.len()));
+    }
+    assert_eq!(are_together, [(true, 1), (true, 0), (true, 1)], "{again}");
+    let loan = &read("loan-1").await[0];
+    assert!(loan.is_forgotten() && loan.payload.is_empty());
+    assert!(again.contains("count-scans  Counted  left out: with another event"), "{again}");
+    assert!(again.contains("it is a deletion") && again.ends_with("appended: 0\n"), "{again}");
 }
 
 #[test]

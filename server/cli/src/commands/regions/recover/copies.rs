@@ -18,14 +18,37 @@ const ATTEMPTS: usize = 100;
 
 /// Appends events that were appended together, and returns their outcomes.
 ///
-/// They stay one append with their retry key, so that a late retry finds them. If that is refused, each is tried alone.
+/// They stay one append with their retry key, so that a late retry finds them. If that is refused, they go without the key.
+/// The last resort is to try each alone.
 pub(super) async fn append_all(
     member: &Client,
     known: &mut Known,
     producer: Option<ProducerTag>,
     lost: &[&Event],
 ) -> Result<Vec<&'static str>> {
-    let [first, others @ ..] = lost else { return Ok(Vec::new()) };
+    // The key is refused if its producer has a newer epoch.
+    if append_together(member, known, producer, lost).await?
+        || (producer.is_some()
+            && are_still_wanted(member, known, lost).await?
+            && append_together(member, known, None, lost).await?)
+    {
+        return Ok(vec![APPENDED; lost.len()]);
+    }
+    let mut outcomes = Vec::new();
+    for one in lost {
+        outcomes.push(append_alone(member, known, one).await?);
+    }
+    Ok(outcomes)
+}
+
+/// Makes one append of the events. Returns false if it is refused.
+async fn append_together(
+    member: &Client,
+    known: &mut Known,
+    producer: Option<ProducerTag>,
+    lost: &[&Event],
+) -> Result<bool> {
+    let [first, others @ ..] = lost else { return Ok(true) };
     let append = match producer {
         Some(ProducerTag { id, epoch, sequence }) => {
             member.producer_with(id, epoch, sequence).append(&first.stream, copy_of(first))
@@ -38,18 +61,22 @@ pub(super) async fn append_all(
     match expected.fold(append, |append, (stream, end)| append.expect_of(stream, end)).await {
         Ok(_) => {
             lost.iter().for_each(|one| known.note_appended(one));
-            return Ok(vec![APPENDED; lost.len()]);
+            Ok(true)
         }
-        Err(AppendError::Refused(_) | AppendError::Forgotten { .. }) => {}
-        Err(error) => {
-            return Err(error).context(format!("append {} to {}", first.dot, first.stream));
-        }
+        Err(AppendError::Refused(_) | AppendError::Forgotten { .. }) => Ok(false),
+        Err(error) => Err(error).context(format!("append {} to {}", first.dot, first.stream)),
     }
-    let mut outcomes = Vec::new();
+}
+
+/// Returns false if a retry, a deletion or a newer value has come for one of the events.
+async fn are_still_wanted(member: &Client, known: &mut Known, lost: &[&Event]) -> Result<bool> {
+    lost.iter().for_each(|one| known.outdate(&one.stream));
     for one in lost {
-        outcomes.push(append_alone(member, known, one).await?);
+        if known.objection(member, one).await?.is_some() {
+            return Ok(false);
+        }
     }
-    Ok(outcomes)
+    Ok(true)
 }
 
 /// Appends a lost event after a refusal, and returns the outcome.

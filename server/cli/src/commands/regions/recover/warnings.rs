@@ -43,7 +43,8 @@ pub(super) fn of_retry_keys(there: &StatusResponse, is_dry: bool) -> Result<()> 
 /// Warns if the region whose status this is still accepts appends.
 pub(super) fn of_open_source(there: &StatusResponse) {
     let region = &there.region;
-    if say::find(there, region).is_some_and(|own| own.part != "sealed") {
+    // A region that lacks purged events cannot import its removal, and becomes a guest instead.
+    if say::find(there, region).is_some_and(|own| !matches!(&*own.part, "sealed" | "guest")) {
         eprintln!(
             "warning: {region} has not heard that it is removed, so it may still accept appends. Keep its \
              clients away, or let it reach a member and run this again"
