@@ -123,8 +123,9 @@ fn was_shown(read: &SessionRead) -> String {
 }
 
 fn repeated(repeat: &Repeat) -> String {
-    let Repeat { first, by, region, again, said_so } = repeat;
-    let said = if *said_so { "reported as a repetition" } else { "not reported as a repetition" };
+    let Repeat { first, by, region, again } = repeat;
+    let said =
+        if again.repeated { "reported as a repetition" } else { "not reported as a repetition" };
     format!(
         "{} is sent again to {region}, recognisable by {by:?}: it is now {}, {said}",
         first.first, again.first

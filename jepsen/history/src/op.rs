@@ -116,15 +116,17 @@ pub struct Ack {
     pub first: Dot,
     /// Number of events.
     pub events: u32,
-    /// Regional position of the first event, in the region that answered.
+    /// Regional position of the first event, in the region that wrote the append or recognised the retry.
     pub position: u64,
     /// Stamp of all events.
     #[serde(with = "text")]
     pub stamp: Stamp,
-    /// Last revision of each stream, in the region that answered.
+    /// Last revision of each stream, in the same region.
     pub revisions: BTreeMap<String, u64>,
     /// Number of regions that were known to hold the append.
     pub regions: u32,
+    /// True if the server said that an earlier attempt had written the append.
+    pub repeated: bool,
 }
 
 impl Ack {
@@ -139,8 +141,13 @@ impl Ack {
     /// Returns true if both acknowledgements tell of the same result. The number of regions may differ,
     /// because more regions may have received the append in between.
     pub fn same_result(&self, other: &Self) -> bool {
-        let regions = self.regions;
-        *self == Self { regions, ..other.clone() }
+        let Self { regions, repeated, .. } = *self;
+        *self == Self { regions, repeated, ..other.clone() }
+    }
+    /// Returns true if the position and the revisions must be those of the region that wrote the append. Another region
+    /// answers a retry with its own, also if it has forwarded the first attempt to a home.
+    pub fn is_from_origin(&self, op: &Op) -> bool {
+        !self.repeated || (!op.roams && op.region == self.first.origin.region.as_str())
     }
 }
 
@@ -155,8 +162,6 @@ pub struct Repeat {
     pub region: String,
     /// Second acknowledgement.
     pub again: Ack,
-    /// True if the server said that this was a repetition.
-    pub said_so: bool,
 }
 
 /// Means by which the server can recognise a repetition.

@@ -263,9 +263,8 @@ impl Scribe {
             }
             Some(Err(_)) | None => return,
         };
-        let said_so = again.repeated;
         let region = region.to_owned();
-        self.home.ledger.repeated(Repeat { first, by, region, again: ack(again), said_so });
+        self.home.ledger.repeated(Repeat { first, by, region, again: ack(again) });
     }
 
     fn build(&self, sent: &Sent, begin: impl FnOnce(String, NewEvent) -> Append) -> Append {
@@ -329,8 +328,8 @@ fn fill(tag: ProducerTag, events: &mut [Asked], bytes: usize) {
 }
 
 fn ack(appended: Appended) -> Ack {
-    let Appended { first, events, position, stamp, revisions, regions, .. } = appended;
-    Ack { first, events, position, stamp, revisions, regions }
+    let Appended { first, events, position, stamp, revisions, regions, repeated, .. } = appended;
+    Ack { first, events, position, stamp, revisions, regions, repeated }
 }
 
 /// Converts a client's result into the form of the ledger.

@@ -153,7 +153,7 @@ fn idle(history: &History) -> Option<String> {
     };
     let noted = |holds: &dyn Fn(&&Note) -> bool| history.notes.iter().filter(holds).count();
     let elsewhere = history.repeats.iter().filter(|repeat| {
-        repeat.region != repeat.first.first.origin.region.as_str() && repeat.said_so
+        repeat.region != repeat.first.first.origin.region.as_str() && repeat.again.repeated
     });
     // A home can be released only after all regions have confirmed it. From then on, every expectation is
     // strict.

@@ -129,9 +129,7 @@ fn lost_here(
         if forgot && !is_it(seen, asked, ack) {
             continue;
         }
-        // Sometimes another region recognises a retry and answers with its own position. That happens if the
-        // retry was sent to another region, or if the first attempt was forwarded to the stream's home.
-        let told_here = must && !op.roams && op.region == dot.origin.region.as_str();
+        let told_here = must && ack.is_from_origin(op);
         let same = seen.id == asked.id
             && seen.stamp == ack.stamp
             && seen.stream == asked.stream
@@ -183,6 +181,15 @@ mod tests {
         let mut evidence = sound();
         evidence.regions.get_mut("eu").unwrap().regional[0].place = 7;
         assert_eq!(judge(check, &evidence).broken, 1, "a different position in its own region");
+        evidence.history.ops[0].region = "us".into();
+        assert_eq!(
+            judge(check, &evidence).broken,
+            1,
+            "a forwarded append gets its home's position"
+        );
+        let Outcome::Acknowledged(ack) = &mut evidence.history.ops[0].outcome else { panic!() };
+        ack.repeated = true;
+        assert!(judge(check, &evidence).holds(), "us may have recognised a retry");
     }
 
     #[test]

@@ -105,7 +105,7 @@ fn clash(case: &Case<'_>, one: &Dot, other: &Dot) -> bool {
 }
 
 fn repeated(verdict: &mut Verdict, case: &Case<'_>, repeat: &Repeat) {
-    let Repeat { first, again, region, said_so, .. } = repeat;
+    let Repeat { first, again, region, .. } = repeat;
     let forgetful = case.evidence.expectations.forgetful();
     if [region.as_str(), first.first.origin.region.as_str()].iter().any(|it| forgetful.contains(it))
     {
@@ -116,16 +116,19 @@ fn repeated(verdict: &mut Verdict, case: &Case<'_>, repeat: &Repeat) {
         let words = format!("{words}: {repeat:?}");
         Broken::new(words).dot(&first.first).dot(&again.first).ops(case.op_of(&first.first))
     };
-    if *region == first.first.origin.region.as_str() {
-        let same = first.same_result(again) && *said_so;
+    let is_at_origin = *region == first.first.origin.region.as_str();
+    let mut ops = case.evidence.history.ops.iter();
+    if is_at_origin && !ops.any(|op| op.ack() == Some(first) && !first.is_from_origin(op)) {
+        let same = first.same_result(again) && again.repeated;
         return verdict.check(same, || broken("a repeated append got a different result"));
     }
-    // In another region, the position and the revisions are those of that region.
+    // Two regions may have answered, each with its own position and revisions.
     let first_result = first.first == again.first
         && (first.stamp, first.events) == (again.stamp, again.events)
-        && *said_so;
-    let second_copy =
-        again.first.origin.region.as_str() == region && !clash(case, &first.first, &again.first);
+        && again.repeated;
+    let second_copy = !is_at_origin
+        && again.first.origin.region.as_str() == region
+        && !clash(case, &first.first, &again.first);
     verdict.check(first_result || second_copy, || {
         broken("an append that was repeated in another region got a different result")
     });
@@ -135,6 +138,7 @@ fn repeated(verdict: &mut Verdict, case: &Case<'_>, repeat: &Repeat) {
 mod tests {
     use super::*;
     use crate::checks::testing::{judge, sound};
+    use crate::op::Outcome;
 
     #[test]
     fn a_second_copy_is_found_by_identity_by_id_and_by_sequence() {
@@ -176,8 +180,21 @@ mod tests {
         evidence.history.repeats[0].again.first.seq.0 += 1;
         assert_eq!(judge(check, &evidence).broken, 1);
         let mut silent = sound();
-        silent.history.repeats[0].said_so = false;
+        silent.history.repeats[0].again.repeated = false;
         assert_eq!(judge(check, &silent).broken, 1);
+    }
+
+    #[test]
+    fn only_a_retry_that_the_forwarding_region_recognised_may_differ_from_the_answer_of_the_home() {
+        let mut evidence = sound();
+        evidence.history.ops[0].region = "us".into();
+        evidence.history.repeats[0].again.position += 4;
+        assert_eq!(judge(check, &evidence).broken, 1, "the home gave both answers");
+        let Outcome::Acknowledged(ack) = &mut evidence.history.ops[0].outcome else { panic!() };
+        (ack.repeated, evidence.history.repeats[0].first.repeated) = (true, true);
+        assert!(judge(check, &evidence).holds(), "us gave the first one");
+        evidence.history.repeats[0].again.stamp.0 += 1;
+        assert_eq!(judge(check, &evidence).broken, 1, "the stamp is the same in all regions");
     }
 
     #[test]

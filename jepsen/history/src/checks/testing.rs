@@ -153,6 +153,7 @@ fn op(nth: u32, region: &str, stream: &str, before: &[Seen]) -> (Op, Vec<Seen>) 
         stamp,
         revisions: BTreeMap::from([(stream.to_owned(), revision + 1)]),
         regions: if nth == 0 { 1 } else { 2 },
+        repeated: false,
     };
     let second = Duration::from_secs(1);
     let op = Op {
@@ -202,8 +203,7 @@ fn history(ops: Vec<Op>) -> History {
         first: ack.clone(),
         by: By::Sequence,
         region: "eu".into(),
-        again: ack.clone(),
-        said_so: true,
+        again: Ack { repeated: true, ..ack.clone() },
     };
     let second = Duration::from_secs(1);
     let read = SessionRead {

@@ -165,14 +165,12 @@ impl Store {
     pub(super) fn repeat(&mut self, now: Duration, at: usize, region: usize) {
         let op = self.evidence.history.ops[at].clone();
         let Some(first) = op.ack().cloned() else { return };
-        let said_so = self.regions[region].done.contains_key(&(op.tag.id, op.tag.sequence));
         let again = self.append(now, region, op.tag, &op.events);
         self.evidence.history.repeats.push(Repeat {
             first,
             by: By::Sequence,
             region: NAMES[region].into(),
             again,
-            said_so: said_so && !self.has(Bug::RetriesForgotten),
         });
     }
 

@@ -279,8 +279,9 @@ impl Store {
             stamp: Stamp(stamp),
             revisions: revisions.collect(),
             regions: 1,
+            repeated: false,
         };
-        region.done.insert((tag.id, tag.sequence), ack.clone());
+        region.done.insert((tag.id, tag.sequence), Ack { repeated: true, ..ack.clone() });
         ack
     }
 
@@ -306,6 +307,7 @@ impl Store {
                 stamp: Stamp(bundle.stamp),
                 revisions: BTreeMap::new(),
                 regions: 2,
+                repeated: true,
             };
             region.done.entry((bundle.tag.id, bundle.tag.sequence)).or_insert(ack);
         }
