@@ -58,7 +58,7 @@ const steps: Record<string, (args: any[], options: any) => unknown> = {
   async data(_, options) {
     return (await client.readWithCursor(options)).events.map((each) => each.json());
   },
-  retry: () => client.retry(key),
+  retry: (_, options) => client.retry(key, options),
   async prepare([stream]) {
     ticket = await client.prepareTransaction(stream, [event(stream, "Prepared", {})]);
   },

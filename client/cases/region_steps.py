@@ -42,8 +42,8 @@ class Steps:
     async def data(self, stream: str) -> list[Any]:
         return [each.json() async for each in self.client.read(stream)]
 
-    async def retry(self) -> Appended:
-        return await self.client.retry(self.key)
+    async def retry(self, **options: Any) -> Appended:
+        return await self.client.retry(self.key, **options)
 
     async def prepare(self, stream: str) -> None:
         self.ticket = await self.client.prepare_transaction(stream, [event(stream, "Prepared", {})])

@@ -76,8 +76,9 @@ impl Steps {
                 self.client = Some(own.timeout(self.timeout).build()?);
             }
             "retry" => {
-                let (step, key) = self.unknown.take().unwrap();
-                let again = append(&client, &step).timeout(Duration::from_secs(60)).retry_of(key);
+                let (first, key) = self.unknown.take().unwrap();
+                let again = append(&client, &first).timeout(Duration::from_secs(60)).retry_of(key);
+                let again = again.retry_elsewhere(step["retry_elsewhere"] == true);
                 return Ok(json!({ "region": again.await?.region() }));
             }
             "follow" => {

@@ -103,7 +103,7 @@ export class Client {
     const { own } = this.calls.regions;
     const { expectElsewhere, retryElsewhere, failFast } = options;
     const stays = (isCheckedHere(request) && !expectElsewhere) || (firstSentMsAgo > 0 && !retryElsewhere);
-    const key = { request, firstSent: performance.now() - firstSentMsAgo, endpoints: own.endpoints };
+    const key = { request, firstSent: performance.now() - firstSentMsAgo, endpoints: own.endpoints, expectElsewhere };
     const timeoutMs = options.timeoutMs ?? this.calls.timeoutMs;
     const only = stays ? own : undefined;
     const attempts = this.attempts(key, { only, timeoutMs, moveInDoubt: retryElsewhere, failFast });
@@ -116,7 +116,8 @@ export class Client {
 
   /**
    * Repeats an append whose outcome is unknown, in the region that may hold it. It never throws `Refused`.
-   * It never writes twice, unless `retryElsewhere` lets an append without a condition move to another region.
+   * It never writes twice, unless `retryElsewhere` lets it move to another region. An append with a condition
+   * moves only if it had `expectElsewhere`.
    */
   async retry(key: RetryKey, options: { retryElsewhere?: boolean } = {}): Promise<Appended> {
     check.retryOptions("options", options);
@@ -125,7 +126,8 @@ export class Client {
     if (!only) throw new TypeError("the retry key belongs to other endpoints; another region could write twice");
     const attempts = this.attempts(key, { only, timeoutMs, moveInDoubt: true });
     attempts.inDoubt = true;
-    attempts.mayMove = Boolean(options.retryElsewhere) && !isCheckedHere(key.request);
+    const stays = isCheckedHere(key.request) && !key.expectElsewhere;
+    attempts.mayMove = Boolean(options.retryElsewhere) && !stays;
     return this.send(key, [], timeoutMs, attempts);
   }
 

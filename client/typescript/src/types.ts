@@ -293,6 +293,7 @@ export interface RetryKey {
   readonly request: AppendRequest;
   readonly firstSent: number;
   readonly endpoints: string;
+  readonly expectElsewhere?: boolean;
 }
 
 /** State of a stream, computed from its events. */

@@ -165,7 +165,7 @@ class Client:
             request.expectations.append(wire_condition(condition))
         own = self._calls.regions.own
         stays = (_is_checked_here(request) and not expect_elsewhere) or (first_sent_ago > 0 and not retry_elsewhere)
-        key = RetryKey(request, time.monotonic() - first_sent_ago, own.endpoints)
+        key = RetryKey(request, time.monotonic() - first_sent_ago, own.endpoints, expect_elsewhere)
         timeout = self._calls.timeout if timeout is None else timeout
         attempts = self._attempts(key, own if stays else None, timeout)
         attempts.move_in_doubt = retry_elsewhere
@@ -179,14 +179,16 @@ class Client:
     async def retry(self, key: RetryKey, *, retry_elsewhere: bool = False) -> Appended:
         """Repeats an append whose outcome is unknown, in the region that may hold it. It never raises `Refused`.
 
-        It never writes twice, unless `retry_elsewhere` lets an append without a condition move to another region.
+        It never writes twice, unless `retry_elsewhere` lets it move to another region. An append with a condition
+        moves only if it had `expect_elsewhere`.
         """
         region = next((each for each in self._calls.regions.all if each.endpoints == key._endpoints), None)
         if not region:
             raise ValueError("the retry key belongs to other endpoints; another region could write twice")
         attempts = self._attempts(key, region, self._calls.timeout)
         attempts.in_doubt = True
-        attempts.may_move = attempts.move_in_doubt = retry_elsewhere and not _is_checked_here(key._request)
+        stays = _is_checked_here(key._request) and not key._expect_elsewhere
+        attempts.may_move = attempts.move_in_doubt = retry_elsewhere and not stays
         return await self._send(key, [], self._calls.timeout, attempts)
 
     def update(

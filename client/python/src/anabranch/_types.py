@@ -182,6 +182,7 @@ class RetryKey:
     _request: events_pb2.AppendRequest
     _first_sent: float
     _endpoints: tuple[str, ...]
+    _expect_elsewhere: bool = False
 
 
 @dataclass(frozen=True)
