@@ -70,10 +70,13 @@ class Drill(Regions):
         self.old = old
         self.new = new
         self.acknowledged: dict[str, list[str]] = {region: [] for region in REGIONS}
+        # Each subject has one event, whose payload names it.
+        self.subjects: list[str] = []
+        self.forgotten: list[str] = []
         self.quiet = threading.Event()
 
     def settings_of(self, region: str) -> str:
-        return 'disk-key-file = "disk.key"' if region == "us" else ""
+        return 'master-key-file = "master.key"\n' + ('disk-key-file = "disk.key"' if region == "us" else "")
 
     def ask(self, nodes: list[Node], command: str) -> subprocess.CompletedProcess[str]:
         env = {"ANABRANCH_ENDPOINT": ",".join(f"http://{self.listens_at(*node)[0]}" for node in nodes)}
@@ -108,9 +111,17 @@ class Drill(Regions):
 
     def load(self, region: str) -> None:
         while not self.quiet.wait(0.2):
-            stream = f"shop-{region}{time.monotonic_ns()}"
-            if self.ask(nodes_of(region), f"append {stream} Sold").returncode == 0:
-                self.acknowledged[region].append(stream)
+            key = f"{region}{time.monotonic_ns()}"
+            if self.ask(nodes_of(region), f"append shop-{key} Sold").returncode == 0:
+                self.acknowledged[region].append(f"shop-{key}")
+            if self.ask(nodes_of(region), f'append person-{key} Named --subject {key} --data "{key}"').returncode == 0:
+                self.subjects.append(key)
+
+    def forget_two(self) -> None:
+        """Forgets the oldest and the newest subject. Their keys may have been written by different releases."""
+        for subject in (self.subjects.pop(0), self.subjects.pop()):
+            self.succeeds(NODES[:1], f"forget {subject}")
+            self.forgotten.append(subject)
 
     def await_writes(self) -> None:
         before = {region: len(streams) for region, streams in self.acknowledged.items()}
@@ -123,6 +134,7 @@ class Drill(Regions):
             self.succeeds([node], "health")
             self.succeeds([node], "append probe-1 Probed --regions 3")
         self.await_writes()
+        self.forget_two()
 
     def upgrade(self) -> None:
         first = NODES[0]
@@ -164,19 +176,27 @@ class Drill(Regions):
 
     def check(self, node: Node) -> None:
         acknowledged = {stream for streams in self.acknowledged.values() for stream in streams}
+        expected = {subject: subject for subject in self.subjects} | dict.fromkeys(self.forgotten)
 
         def holds_all() -> bool:
             held = [json.loads(line)["stream"] for line in self.ask([node], "read --category shop --json").stdout.splitlines()]
             assert len(held) == len(set(held)), f"{name(node)} holds an event twice"
             return acknowledged <= set(held)
 
+        def reads_subjects() -> bool:
+            events = map(json.loads, self.ask([node], "read --category person --json").stdout.splitlines())
+            payloads = {event["stream"].removeprefix("person-"): event.get("data") for event in events}
+            return expected.items() <= payloads.items()
+
         until(f"{name(node)} holds every acknowledged event", holds_all)
+        until(f"{name(node)} reads the payloads of all subjects but the forgotten ones", reads_subjects)
         self.succeeds([node], "groups list", "billing")
         self.succeeds([node], f"aggregate get {min(acknowledged)}", "4.99")
-        print(f"{name(node)} holds all {len(acknowledged)} acknowledged events")
+        print(f"{name(node)} holds all {len(acknowledged)} acknowledged events, {len(self.subjects)} subjects and {len(self.forgotten)} forgotten ones")
 
     def run(self) -> None:
-        Path("disk.key").write_text(os.urandom(32).hex())
+        for key in ("disk.key", "master.key"):
+            Path(key).write_text(os.urandom(32).hex())
         Path("shop.json").write_text(json.dumps(FRACTION))
         for node in NODES:
             self.restart(node, self.old)
