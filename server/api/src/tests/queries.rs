@@ -2,7 +2,7 @@
 
 use anabranch_core::query::{CONDITION_KEY, Item, Query, StoredCondition, Within, tag_key};
 use anabranch_core::retention::{DELETED, TOMBSTONED};
-use anabranch_core::{Format, Limits, Region};
+use anabranch_core::{Context, Cursor, Format, Limits, Region};
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_request::{From, Target};
@@ -345,4 +345,23 @@ async fn a_backward_read_and_joined_cursors_guard_a_decision() {
     assert_eq!(caller.decide(query("#x|#y"), &both).await, "D in course-1");
     caller.write("E #x").await;
     assert_eq!(caller.decide(query("#x"), &of_x).await, "E in course-1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cursor_from_before_a_rollback_does_not_hide_the_next_event_from_a_condition() {
+    let cluster = Cluster::start(1).await;
+    finalize(&cluster).await;
+    let mut caller = Caller::of(&cluster, 0).await;
+    caller.write("A #other").await;
+    let cursor = Cursor::decode(caller.read("#x", None).await.unwrap().1).unwrap();
+    // Its reader has passed ten events that the region no longer has.
+    let passed = cursor.context.iter().map(|(origin, seq)| (origin.clone(), seq.plus(10)));
+    let ahead = cursor.moved_to(passed.collect()).with_given(Context::new(), Context::new());
+    let request = v1::AppendRequest {
+        events: vec![tagged("Booked #x")],
+        session_deadline_ms: 1,
+        ..unless(query("#x"), &ahead.encode())
+    };
+    let status = caller.append(request).await.unwrap_err();
+    assert!(matches!(reason(&status), Reason::NotCaughtUp(_)), "{status:?}");
 }

@@ -279,6 +279,10 @@ impl Gateway {
         let hops = call.hops;
         if let Some(condition) = &append.submission.condition {
             append.seen.merge(&condition.after.given());
+            // After a rollback, the cursor may have passed numbers that new events get. It would hide these from the condition.
+            if let Some(own) = shard.state().region(|region| region.origin().cloned()) {
+                append.seen.advance(&own, condition.after.seq(&own));
+            }
         }
         self.await_seen(&append, deadline).await?;
         check_holders(shard, &append)?;
