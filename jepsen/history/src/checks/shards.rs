@@ -78,12 +78,23 @@ pub struct End {
     pub counted: u64,
     /// Conflicts in global order, read in small pages.
     pub conflicts: Vec<String>,
+    /// Those of them that are breaches of conditions.
+    pub breaches: BTreeSet<String>,
     /// Number of conflicts in that order, as the region counts them.
     pub conflicts_counted: u64,
     /// Events that the group has not done.
     pub undone: u64,
     /// Rules in force in each shard, by their streams.
     pub rules: Vec<BTreeMap<String, String>>,
+}
+
+impl End {
+    /// Returns the conflicts that another region must list in the same order. It may lack the breaches of a deleted event
+    /// (docs/model/conflicts.md). The law of conditions finds any other breach that it lacks.
+    fn conflicts_due_in(&self, other: &Self) -> Vec<&String> {
+        let is_due = |id: &&String| !self.breaches.contains(*id) || other.breaches.contains(*id);
+        self.conflicts.iter().filter(is_due).collect()
+    }
 }
 
 /// Experiences of all clients.
@@ -116,8 +127,11 @@ pub fn check(lived: &Lived) -> Verdict {
         verdict.check(end.order == model.order, || {
             format!("{first} and {region} have different global orders")
         });
-        verdict.check(end.conflicts == model.conflicts, || {
-            format!("{first} and {region} list different conflicts")
+        let (one, other) = (model.conflicts_due_in(end), end.conflicts_due_in(model));
+        verdict.check(one == other, || {
+            let same = one.iter().zip(&other).take_while(|(one, other)| one == other).count();
+            let (one, other) = (one.get(same), other.get(same));
+            format!("{first} and {region} differ in conflict number {same}: {one:?} and {other:?}")
         });
         for (shard, rules) in end.rules.iter().enumerate().skip(1) {
             verdict.check(*rules == end.rules[0], || {
@@ -247,4 +261,29 @@ fn check_reader(
     let got: BTreeSet<_> = events.iter().map(|one| &one.dot).collect();
     let missed = wanted.iter().find(|one| !got.contains(&one.dot)).filter(|_| has_to_finish);
     verdict.check(missed.is_none(), || format!("{name} never got {missed:?}"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Judges two lists. Each letter is an entry, and capitals are breaches.
+    fn holds(lists: [&str; 2]) -> bool {
+        let end = |list: &str| End {
+            conflicts: list.chars().map(String::from).collect(),
+            breaches: list.chars().filter(char::is_ascii_uppercase).map(String::from).collect(),
+            conflicts_counted: list.len() as u64,
+            ..End::default()
+        };
+        let ends = ["eu", "us"].map(String::from).into_iter().zip(lists.map(|list| Ok(end(list))));
+        check(&Lived { ends: ends.collect(), ..Lived::default() }).holds()
+    }
+
+    #[test]
+    fn lists_may_differ_only_in_breaches_that_one_of_them_lacks() {
+        assert!(holds(["aXb", "aXb"]) && holds(["aXb", "abY"]));
+        for lists in [["aXb", "aX"], ["aXb", "abX"], ["ab", "ba"]] {
+            assert!(!holds(lists), "{lists:?}");
+        }
+    }
 }

@@ -359,6 +359,8 @@ impl Actor {
         loop {
             let page = conflicts.page().await?;
             end.conflicts.extend(page.conflicts.iter().map(|conflict| conflict.id.to_string()));
+            let breaches = page.conflicts.iter().filter(|conflict| conflict.is_breach());
+            end.breaches.extend(breaches.map(|breach| breach.id.to_string()));
             if !page.more {
                 break;
             }
