@@ -168,7 +168,7 @@ pub enum ReadError {
         /// Time that was spent trying.
         waited: Duration,
     },
-    /// The session or the cursor has seen events that were lost with a sealed region. See
+    /// The session or the cursor has seen events that were lost with a sealed region, or in a rollback. See
     /// [`Session::give_up`](crate::Session::give_up).
     #[error(transparent)]
     WriteLost(#[from] WriteLost),

@@ -29,7 +29,7 @@ pub struct GivenUp {
 }
 
 impl Client {
-    /// Removes the events that were lost with a sealed region from the session, and from a cursor.
+    /// Removes lost events from the session, and from a cursor.
     ///
     /// ```no_run
     /// # async fn example(client: anabranch_client::Client, saved: anabranch_client::Cursor) -> Result<(), anabranch_client::ReadError> {
@@ -74,6 +74,8 @@ impl GiveUp {
             lost.push(WriteLost { first, last: Seq(range.last) });
         }
         lost.iter().for_each(|range| client.session().give_up(range));
+        // After a rollback, the session may have seen new events with the numbers of the lost ones.
+        client.session().merge_answer(&answer.session_token)?;
         Ok(GivenUp { cursor, lost })
     }
 }

@@ -65,7 +65,7 @@ export class Client {
     return this.using(this.calls.withSession(token));
   }
 
-  /** Removes the events that were lost with a sealed region from the session, and from a copy of `cursor`. */
+  /** Removes lost events from the session, and from a copy of `cursor`. */
   async giveUp(options: GiveUpOptions = {}): Promise<GivenUp> {
     check.giveUpOptions("options", options);
     const givenUp = await this.calls.giveUp(options);

@@ -51,7 +51,7 @@ export class GroupRefused extends Refused {
   }
 }
 
-/** The session or the cursor covers events that were lost with a sealed region. `Client.giveUp` drops them. */
+/** The session or the cursor covers events that a region has lost for good. `Client.giveUp` drops them. */
 export class WriteLost extends Refused {
   /** The lost events. If there are several ranges, this is one of them. */
   get lost(): LostEvents {

@@ -3,8 +3,10 @@
 mod carrier;
 mod given;
 mod scope;
+mod stamps;
 
 pub use scope::Scope;
+pub use stamps::LastStamp;
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -22,8 +24,16 @@ pub struct Context {
     /// Scope of the cursor that holds this cut, and no part of its value. It lies here because a further field of
     /// `Cursor` would break the programs that build one.
     pub(crate) scope: Scope,
-    /// Events that the reader of that cursor was given, and no part of the value either.
-    given: Option<Box<given::Given>>,
+    /// Notes of that cursor, and no part of the value either. They are boxed, because every bundle has a context.
+    notes: Option<Box<Notes>>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Notes {
+    /// Events that the reader was given. A change of the cut drops them.
+    given: Option<given::Given>,
+    /// Stamps of the cursor's events. They stay true when the cut changes.
+    stamps: Vec<LastStamp>,
 }
 
 impl Context {
@@ -48,7 +58,10 @@ impl Context {
         if seq == Seq(0) {
             return;
         }
-        self.given = None;
+        self.drop_given();
+        self.extend(origin, seq);
+    }
+    fn extend(&mut self, origin: &Origin, seq: Seq) {
         match self.place_of(origin) {
             Ok(at) => self.seqs[at].1 = self.seqs[at].1.max(seq),
             Err(at) => self.seqs.insert(at, (origin.clone(), seq)),
@@ -56,7 +69,7 @@ impl Context {
     }
     /// Extends the cut to hold everything in `other`.
     pub fn merge(&mut self, other: &Context) {
-        self.given = None;
+        self.drop_given();
         let mut new = Vec::new();
         for (origin, seq) in &other.seqs {
             match self.place_of(origin) {
@@ -114,10 +127,10 @@ impl Context {
         Self::decode_entries(reader).map(Self::of)
     }
 
-    /// Appends the cut, its scope and its given events. [`decode`](Self::decode) reads the cut alone.
+    /// Appends the cut, its scope and its notes. [`decode`](Self::decode) reads the cut alone.
     pub(crate) fn encode_scoped(&self, out: &mut Vec<u8>) {
         let carriers = self.scope.carriers().into_iter().chain(self.carriers_of_given());
-        let carriers = carriers.map(|origin| (origin, Seq(0)));
+        let carriers = carriers.chain(self.carriers_of_stamps()).map(|origin| (origin, Seq(0)));
         Self::encode_entries(&Vec::from_iter(self.seqs.iter().cloned().chain(carriers)), out);
     }
     /// Reads what [`encode_scoped`](Self::encode_scoped) wrote.
@@ -125,12 +138,13 @@ impl Context {
         let mut entries = Self::decode_entries(reader)?;
         let empty = Vec::from_iter(entries.extract_if(.., |(_, seq)| *seq == Seq(0)));
         let carriers = empty.iter().map(|(origin, _)| origin);
-        let cut = Self::of(entries);
-        Ok(Self {
-            scope: Scope::carried_by(carriers.clone()),
-            given: cut.given_in(carriers),
-            ..cut
-        })
+        let mut cut = Self::of(entries);
+        cut.scope = Scope::carried_by(carriers.clone());
+        if let Some((before, now)) = cut.given_in(carriers.clone()) {
+            cut.note_given(before, now);
+        }
+        cut.read_stamps(carriers);
+        Ok(cut)
     }
 
     fn encode_entries(entries: &[(Origin, Seq)], out: &mut Vec<u8>) {
@@ -166,7 +180,7 @@ impl Context {
     }
 
     fn sorted(seqs: Vec<(Origin, Seq)>) -> Self {
-        Self { seqs, scope: Scope::default(), given: None }
+        Self { seqs, scope: Scope::default(), notes: None }
     }
 
     fn place_of(&self, origin: &Origin) -> Result<usize, usize> {

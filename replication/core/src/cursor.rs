@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::codec::{DecodeError, Put, Reader};
-use crate::context::{Context, Scope};
+use crate::context::{Context, LastStamp, Scope};
 use crate::id::{Dot, Seq};
 use crate::limits;
 use crate::limits::SESSION_TOKEN_BYTES;
@@ -63,9 +63,15 @@ impl Cursor {
     pub fn unscoped(self) -> Self {
         self.with_scope(Scope::default())
     }
-    /// Returns another place with the same order and scope.
-    pub fn moved_to(&self, context: Context) -> Self {
+    /// Returns another place with the same order, scope and stamps.
+    pub fn moved_to(&self, mut context: Context) -> Self {
+        context.note_stamps(self.context.noted_stamps().iter().cloned());
         Self { order: self.order, context }.with_scope(self.scope().clone())
+    }
+    /// Notes the stamps by which a region recognises the cursor's events after a rollback; see [`Context::last_stamps`].
+    pub fn with_stamps(mut self, stamps: impl IntoIterator<Item = LastStamp>) -> Self {
+        self.context.note_stamps(stamps);
+        self
     }
     /// Notes the events that the reader was given: `now`, and `before` the batch that ends here. Another region needs
     /// only those to continue the read; see [`Context::given`].
@@ -87,7 +93,9 @@ impl Cursor {
         let mut given = self.context.given();
         lost.remove_from(&mut passed);
         lost.remove_from(&mut given);
-        self.moved_to(passed).with_given(given.clone(), given)
+        let rest = self.moved_to(passed).with_given(given.clone(), given);
+        let stamps = Vec::from_iter(rest.context.last_stamps());
+        rest.with_stamps(stamps)
     }
     /// Returns the cursor for a condition with the queries of both reads. It covers only what both cover.
     ///
@@ -98,7 +106,8 @@ impl Cursor {
         let mut given = self.context.given();
         given.merge(&other.context.given());
         let both = Self { order: self.order, context: self.context.meet(&other.context) };
-        Some(both.with_scope(scope).with_given(given.clone(), given))
+        let stamps = self.context.last_stamps().chain(other.context.last_stamps());
+        Some(both.with_scope(scope).with_given(given.clone(), given).with_stamps(stamps))
     }
     /// Returns the bytes that a client keeps.
     pub fn encode(&self) -> Bytes {
@@ -295,6 +304,40 @@ mod tests {
 
         within.context.advance(eu, Seq(11));
         assert_eq!(within.context.given(), within.context, "a program has moved it");
+    }
+
+    #[test]
+    fn a_cursor_keeps_its_stamps_and_earlier_releases_read_past_them() {
+        let stamp = |region, seq, stamp| {
+            let origin = cut(&[(region, 1)]).iter().next().unwrap().0.clone();
+            LastStamp { origin, seq: Seq(seq), stamp: crate::Stamp(stamp) }
+        };
+        let stamps_of = |cursor: &Cursor| {
+            Vec::from_iter(Cursor::decode(cursor.encode()).unwrap().context.last_stamps())
+        };
+        let passed = cut(&[("eu", 9), ("us", 4)]);
+        let given = cut(&[("asia", 7), ("eu", 5)]);
+        let noted = Cursor { order: ReadOrder::Regional, context: passed.clone() }
+            .with_given(given.clone(), given)
+            .with_stamps([stamp("eu", 12, 70), stamp("asia", 7, u64::MAX), stamp("unread", 1, 1)]);
+        let bytes = crate::recorded::recorded("cursor-with-stamps", &noted.encode());
+        assert_eq!(Context::decode(&mut Reader::new(bytes.slice(2..))), Ok(passed));
+        let end = Cursor::decode(bytes).unwrap();
+        let asia = stamp("asia", 7, u64::MAX);
+        assert_eq!(stamps_of(&end), [stamp("eu", 9, 70), asia.clone()]);
+
+        let eu = |seq| Dot { origin: stamp("eu", 0, 0).origin, seq: Seq(seq) };
+        let mut within = end.before_batch(cut(&[("eu", 5)]));
+        within.give(&eu(6), Seq(7));
+        assert_eq!(stamps_of(&within), [stamp("eu", 7, 70), asia.clone()]);
+
+        let mut rest = end.without(&WriteLost { first: eu(4), last: Seq(9) });
+        rest.give(&eu(6), Seq(6));
+        assert_eq!(stamps_of(&rest), [stamp("eu", 3, 70), asia.clone()], "new events follow");
+
+        let later = end.moved_to(cut(&[("eu", 20)])).with_stamps([stamp("eu", 20, 90)]);
+        let joined = stamps_of(&end.join(&later).unwrap());
+        assert_eq!(joined, [stamp("eu", 9, 70), asia, stamp("eu", 20, 90)]);
     }
 
     #[test]

@@ -147,6 +147,8 @@ bugs! {
     AppendSessionIgnored = "append-session-ignored",
     /// The token of a read does not cover the events that its revisions count (laws 7, 8).
     RevisionsNotInToken = "revisions-not-in-token",
+    /// A cursor from before a rollback skips the new events that got the numbers of lost ones (law 9).
+    CursorStampIgnored = "cursor-stamp-ignored",
     /// The client does not add its own writes to its session (law 8).
     OwnWritesNotInSession = "own-writes-not-in-session",
     /// A region promises others a second more than its log does (law 6).

@@ -156,7 +156,7 @@ pub enum Refusal {
         /// Time that the region has waited for them.
         waited: Duration,
     },
-    /// The caller has written or seen events that went down with a sealed region.
+    /// The caller has written or seen events that were lost with a sealed region, or in a rollback.
     #[error(transparent)]
     WriteLost(#[from] WriteLost),
     /// A consumer group does not allow it.
@@ -251,7 +251,7 @@ fn unconfirmed(category: &str, waits_for: &[RegionName]) -> String {
     )
 }
 
-/// Events of a sealed region that no other region has. They will never come.
+/// Events of a sealed or rolled-back region that no other region has. They will never come.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the caller has seen the events {first} to {last}, but they were lost with region {}; give them up to \
@@ -265,6 +265,11 @@ pub struct WriteLost {
 }
 
 impl WriteLost {
+    /// Returns the part of the lost events that is in a cut, if there is one.
+    pub fn within(&self, seen: &Context) -> Option<Self> {
+        let last = self.last.min(seen.seq(&self.first.origin));
+        (self.first.seq <= last).then(|| Self { first: self.first.clone(), last })
+    }
     /// Removes the lost events from what a session or a cursor has seen.
     pub fn remove_from(&self, seen: &mut Context) {
         let Dot { origin, seq } = &self.first;

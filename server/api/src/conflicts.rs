@@ -12,8 +12,9 @@ use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, RegionName, SessionToken, ShardId};
+use anabranch_engine::gateway::cursors::{resume, stamped};
 use anabranch_engine::gateway::read::covering;
-use anabranch_engine::gateway::{Pass, Shards, seen_in};
+use anabranch_engine::gateway::{Pass, seen_in};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{self, Problem, invalid, read_order, refusal_status};
 use anabranch_proto::v1;
@@ -30,6 +31,7 @@ use tonic::{Code, Request, Response, Status};
 use super::Api;
 use super::declare::declaring;
 use super::page::{PAGE_DEFAULT, page_size};
+use super::read::not_read;
 use super::read::session_token;
 use super::refusal::{of_conflict, write_lost};
 use super::rules::in_each;
@@ -57,7 +59,7 @@ impl Service for Api {
             limit: page_size(request.limit)?,
             session: session_token(request.session_token)?.context,
         };
-        let mut lists = Lists::new(self.gateway.shards(), query)?;
+        let mut lists = Lists::new(self, query, request.deadline_ms).await?;
         let page = lists.page(&pass, self.session_wait(request.deadline_ms)).await?;
         pass.account.check()?;
         Ok(Response::new(page))
@@ -92,7 +94,7 @@ impl Service for Api {
             limit: PAGE_DEFAULT,
             session: session_token(request.session_token)?.context,
         };
-        let lists = Lists::new(shards, query)?;
+        let lists = Lists::new(self, query, request.deadline_ms).await?;
         let heartbeat = match request.heartbeat_ms {
             0 => HEARTBEAT_DEFAULT,
             ms => Duration::from_millis(ms.into()).max(HEARTBEAT_MIN),
@@ -283,7 +285,8 @@ struct Lists {
 }
 
 impl Lists {
-    fn new(shards: &Shards, mut all: Query) -> Result<Self, Status> {
+    async fn new(api: &Api, mut all: Query, deadline_ms: u32) -> Result<Self, Status> {
+        let shards = api.gateway.shards();
         if let Some(after) = &all.after
             && !scope::has_streams(after.scope(), &all.target, "")
         {
@@ -292,6 +295,17 @@ impl Lists {
         // No conflict was listed since the cursor stood at its given events, so the list can continue there.
         if let Some(after) = all.after.as_mut().filter(|after| !shards.hold(&after.context)) {
             *after = after.moved_to(after.context.given());
+        }
+        if let Some(after) = &mut all.after {
+            for shard in shards.of_target(&all.target) {
+                resume(shard, after).await.map_err(not_read)?;
+                // Events that arrive during the wait must be compared too.
+                if after.context.last_stamps().any(|last| last.origin.shard == shard.id()) {
+                    let token = SessionToken { context: after.context.clone() }.encode();
+                    api.await_session(shard, token, deadline_ms).await?;
+                    resume(shard, after).await.map_err(not_read)?;
+                }
+            }
         }
         let part = |shard: &Shard| {
             let mut query = Query { session: seen_in(&all.session, shard)?, ..all.clone() };
@@ -316,6 +330,7 @@ impl Lists {
         let mut given = cursor.context.given();
         let scope = scope::of_target(&self.all.target);
         let seen = &mut self.all.session;
+        let shards = Vec::from_iter(self.of.iter().map(|(shard, _)| shard.clone()));
         for (shard, query) in &mut self.of {
             query.limit = self.all.limit - response.conflicts.len();
             if query.limit == 0 {
@@ -335,14 +350,14 @@ impl Lists {
                     seen.advance(&by.dot.origin, by.dot.seq);
                 }
                 replace_part(cursor, shard, &shown.cursor, &scope);
-                shown.cursor = noting(cursor, &given);
+                shown.cursor = stamped(noting(cursor, &given), &shards);
                 response.conflicts.push(conflict_wire(&shown));
             }
             replace_part(cursor, shard, &page.cursor, &scope);
             response.more |= page.more;
             (query.after, query.from) = (Some(page.cursor), Some(page.next));
         }
-        *cursor = noting(cursor, &given);
+        *cursor = stamped(noting(cursor, &given), &shards);
         seen.merge(&cursor.context.given());
         response.cursor = cursor.encode();
         response.session_token = SessionToken { context: seen.clone() }.encode();

@@ -55,6 +55,6 @@ impl Events for Api {
         &self,
         request: Request<v1::GiveUpRequest>,
     ) -> Result<Response<v1::GiveUpResponse>, Status> {
-        self.handle_give_up(request.into_inner()).map(Response::new)
+        self.handle_give_up(request.into_inner()).await.map(Response::new)
     }
 }

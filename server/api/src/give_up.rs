@@ -2,15 +2,17 @@
 
 use anabranch_core::refusal::WriteLost;
 use anabranch_core::{Context, Cursor, Dot, SessionToken};
+use anabranch_engine::gateway::cursors::replaced_in;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use tonic::Status;
 
 use super::Api;
 use super::read::session_token;
+use super::refusal::of_read;
 
 impl Api {
-    pub(super) fn handle_give_up(
+    pub(super) async fn handle_give_up(
         &self,
         request: v1::GiveUpRequest,
     ) -> Result<v1::GiveUpResponse, Status> {
@@ -20,6 +22,10 @@ impl Api {
         let cursor = Some(request.cursor).filter(|bytes| !bytes.is_empty()).map(Cursor::decode);
         let mut cursor =
             cursor.transpose().map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+        let mut lost = Vec::new();
+        if let Some(cursor) = &mut cursor {
+            lost = self.give_up_replaced(cursor, &mut session).await?;
+        }
         let mut given = session.clone();
         let mut passed = session.clone();
         if let Some(cursor) = &cursor {
@@ -27,23 +33,42 @@ impl Api {
             passed.merge(&cursor.context);
         }
         passed.merge(&given);
-        let mut lost = Vec::new();
         for gone in self.gone_of(&passed, request.missing) {
             gone.remove_from(&mut session);
             cursor = cursor.map(|cursor| cursor.without(&gone));
-            let last = given.seq(&gone.first.origin);
-            if gone.first.seq <= last {
-                lost.push(v1::refusal::WriteLost {
-                    first: Some((&gone.first).into()),
-                    last: last.0,
-                });
-            }
+            lost.extend(gone.within(&given));
         }
+        let wire = |WriteLost { first, last }| v1::refusal::WriteLost {
+            first: Some((&first).into()),
+            last: last.0,
+        };
         Ok(v1::GiveUpResponse {
             session_token: SessionToken { context: session }.encode(),
             cursor: cursor.map(|cursor| cursor.encode()).unwrap_or_default(),
-            lost,
+            lost: lost.into_iter().map(wire).collect(),
         })
+    }
+
+    /// Removes the events from a cursor whose numbers now belong to others. Returns those that its reader was given.
+    async fn give_up_replaced(
+        &self,
+        cursor: &mut Cursor,
+        session: &mut Context,
+    ) -> Result<Vec<WriteLost>, Status> {
+        let mut lost = Vec::new();
+        for shard in self.gateway.shards().iter() {
+            let replaced = replaced_in(shard, &cursor.context).await;
+            for gone in replaced.map_err(|error| of_read(error.into()))? {
+                lost.extend(gone.within(&cursor.context.given()));
+                *cursor = cursor.without(&gone);
+                // The session may have seen the new events, so it loses only the numbers that no event has.
+                let origin = &gone.first.origin;
+                let held = session.seq(origin).min(shard.state().frontier().seq(origin));
+                *session = session.without(origin);
+                session.advance(origin, held);
+            }
+        }
+        Ok(lost)
     }
 
     /// Returns the events of `seen` that are lost, and with `missing` all that this node lacks.

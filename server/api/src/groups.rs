@@ -15,6 +15,7 @@ use anabranch_core::sequencer::Submission;
 use anabranch_core::{
     Context, Cursor, Dot, Event, EventId, ReadOrder, Refusal, RegionName, SessionToken,
 };
+use anabranch_engine::gateway::cursors::{resume, stamped};
 use anabranch_engine::gateway::validate::{at_most, check_group};
 use anabranch_engine::gateway::{Append, AppendError, Call, Failed, Pass, wire};
 use anabranch_engine::shard::{Shard, group_place};
@@ -347,11 +348,13 @@ impl Api {
                 .await
                 .map_err(|error| of_read(error.into())),
             Some(From::Cursor(bytes)) => {
-                let cursor = Cursor::decode(bytes)
+                let mut cursor = Cursor::decode(bytes)
                     .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
                 let token = SessionToken { context: cursor.context.given() }.encode();
                 self.await_session(shard, token, 0).await?;
-                Ok(cursor.context.meet(&state.frontier()))
+                let held = state.frontier();
+                resume(shard, &mut cursor).await.map_err(super::read::not_read)?;
+                Ok(cursor.context.meet(&held))
             }
         }
     }
@@ -559,7 +562,9 @@ fn describe(
         }
     };
     Ok(v1::DescribeGroupResponse {
-        cursor: cursor.with_scope(super::scope::of_group(copies[0].settings())).encode(),
+        cursor: stamped(cursor, shards)
+            .with_scope(super::scope::of_group(copies[0].settings()))
+            .encode(),
         parked: parked.into_iter().map(&mut shown).collect(),
         failing: failing.into_iter().map(shown).collect(),
         ..answer

@@ -11,6 +11,7 @@ use anabranch_core::limits::{
 };
 use anabranch_core::query::{Item, Query, Within};
 use anabranch_core::{Context, Cursor, ReadOrder, SessionToken};
+use anabranch_engine::gateway::cursors::stamped;
 use anabranch_engine::gateway::read::{NotRead, Plain, Reading, covering, reveal};
 use anabranch_engine::gateway::validate::{check_name, check_query};
 use anabranch_engine::gateway::{Failed, Pass, Shards, wire};
@@ -113,7 +114,8 @@ impl Api {
             return Err(invalid("with_cursor", problem, 0, 0));
         }
         let mut end = Context::new();
-        for shard in self.gateway.shards().of_target(&spec.target) {
+        let shards = self.gateway.shards().of_target(&spec.target);
+        for shard in &shards {
             end.merge(&shard.state().frontier());
             // The reader waits for these.
             end.merge(&spec.session.of_shard(shard.id()));
@@ -123,7 +125,7 @@ impl Api {
         token.context.merge(&end);
         let cursor = Cursor { order: spec.order, context: end }.with_scope(scope.clone());
         let content = Content::Batch(Vec::new());
-        Ok(response(Frame { content, cursor: Some(cursor), token }, Vec::new()))
+        Ok(response(Frame { content, cursor: Some(stamped(cursor, shards)), token }, Vec::new()))
     }
 
     async fn upcast_frame(

@@ -68,7 +68,9 @@ pub fn of_read(error: ReadError) -> Status {
         ReadError::Store(error) => of_store(message, &error),
         ReadError::Withheld(event) => withheld(event),
         ReadError::Full(full) => full.into(),
-        ReadError::Replaced | ReadError::Closed => Status::unavailable(message),
+        ReadError::Replaced | ReadError::RolledBack | ReadError::Closed => {
+            Status::unavailable(message)
+        }
     }
 }
 

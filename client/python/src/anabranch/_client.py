@@ -87,7 +87,7 @@ class Client:
 
     @blocking
     async def give_up(self, cursor: bytes | None = None, *, missing: bool = False) -> GivenUp:
-        """Removes the events that were lost with a sealed region from the session, and from a copy of `cursor`.
+        """Removes lost events from the session, and from a copy of `cursor`.
 
         With `missing`, it also removes those that the asked region lacks. If they arrive, readers get them again.
         """

@@ -69,7 +69,7 @@ class GroupRefused(Refused):
 
 
 class WriteLost(Refused):
-    """The session or the cursor covers events that were lost with a sealed region. `Client.give_up` drops them."""
+    """The session or the cursor covers events that a region has lost for good. `Client.give_up` drops them."""
 
     @property
     def lost(self) -> LostEvents:

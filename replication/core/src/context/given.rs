@@ -24,17 +24,31 @@ pub(super) struct Given {
 impl Context {
     /// Returns the events that a region must hold to continue a read at this cut. Without a note, that is the whole cut.
     pub fn given(&self) -> Context {
-        Self::sorted(self.given.as_ref().map_or(self, |given| &given.now).seqs.clone())
+        Self::sorted(self.given_or_cut().seqs.clone())
+    }
+
+    pub(super) fn given_or_cut(&self) -> &Context {
+        self.noted_given().map_or(self, |given| &given.now)
+    }
+
+    fn noted_given(&self) -> Option<&Given> {
+        self.notes.as_ref()?.given.as_ref()
+    }
+
+    pub(super) fn drop_given(&mut self) {
+        if let Some(notes) = &mut self.notes {
+            notes.given = None;
+        }
     }
 
     /// Notes the events that the reader was given: `now`, and `before` its last batch. A change of the cut drops the note.
     pub(crate) fn note_given(&mut self, before: Context, now: Context) {
-        self.given = Some(Box::new(Given { now, before }));
+        self.notes.get_or_insert_default().given = Some(Given { now, before });
     }
 
     /// Returns `start`, the cut before the batch that ends at this one, with the note that belongs to it.
     pub(crate) fn before_batch(&self, mut start: Context) -> Context {
-        if let Some(given) = &self.given {
+        if let Some(given) = self.noted_given() {
             start.note_given(given.before.clone(), given.before.clone());
         }
         start
@@ -42,18 +56,18 @@ impl Context {
 
     /// Adds an event that the reader was given, and passes the events of its origin up to `passed`.
     pub(crate) fn give(&mut self, dot: &Dot, passed: Seq) {
-        let mut note = self.given.take();
-        self.advance(&dot.origin, passed);
-        if let Some(given) = &mut note {
+        if passed > Seq(0) {
+            self.extend(&dot.origin, passed);
+        }
+        if let Some(given) = self.notes.as_mut().and_then(|notes| notes.given.as_mut()) {
             given.now.advance(&dot.origin, dot.seq);
         }
-        self.given = note;
     }
 
     /// Returns the origins whose incarnations hold the note: the given events beyond the cut, and then for each origin
     /// of the cut the numbers of its last events that were not given.
     pub(super) fn carriers_of_given(&self) -> Vec<Origin> {
-        let Some(given) = &self.given else { return Vec::new() };
+        let Some(given) = self.noted_given() else { return Vec::new() };
         let mut bytes = Vec::new();
         given.now.beyond(self).encode(&mut bytes);
         for (origin, passed) in self.iter() {
@@ -64,11 +78,11 @@ impl Context {
         carrier::pack(CARRIER, bytes)
     }
 
-    /// Reads what [`carriers_of_given`](Self::carriers_of_given) made.
+    /// Reads what [`carriers_of_given`](Self::carriers_of_given) made: the given events before the last batch, and now.
     pub(super) fn given_in<'a>(
         &self,
         origins: impl Iterator<Item = &'a Origin>,
-    ) -> Option<Box<Given>> {
+    ) -> Option<(Context, Context)> {
         let mut reader = Reader::new(carrier::unpack(CARRIER, origins, usize::MAX));
         let beyond = Self::decode(&mut reader).ok()?;
         let mut parts = [beyond.seqs.clone(), beyond.seqs];
@@ -79,6 +93,6 @@ impl Context {
             }
         }
         let [now, before] = parts.map(Self::of);
-        Some(Box::new(Given { now, before }))
+        Some((before, now))
     }
 }

@@ -1,5 +1,6 @@
 //! Queries and conditions on the wire: limits, cursors, upcasters and the format.
 
+use anabranch_core::context::LastStamp;
 use anabranch_core::query::{CONDITION_KEY, Item, Query, StoredCondition, Within, tag_key};
 use anabranch_core::retention::{DELETED, TOMBSTONED};
 use anabranch_core::{Context, Cursor, Format, Limits, Region};
@@ -364,4 +365,22 @@ async fn a_cursor_from_before_a_rollback_does_not_hide_the_next_event_from_a_con
     };
     let status = caller.append(request).await.unwrap_err();
     assert!(matches!(reason(&status), Reason::NotCaughtUp(_)), "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_condition_sees_the_events_that_have_got_the_numbers_of_lost_ones() {
+    let cluster = Cluster::start(1).await;
+    finalize(&cluster).await;
+    let mut caller = Caller::of(&cluster, 0).await;
+    caller.write("A #other").await;
+    let before = Cursor::decode(caller.read("#x", None).await.unwrap().1).unwrap();
+    caller.write("B #x").await;
+    let now = Cursor::decode(caller.read("#x", None).await.unwrap().1).unwrap();
+    // This cursor has an older event with the number of B.
+    let stamps = now.context.last_stamps().zip(before.context.last_stamps());
+    let given = now.clone().with_stamps(stamps.map(|(now, old)| LastStamp { seq: now.seq, ..old }));
+    let status = caller.append(unless(query("#x"), &given.encode())).await.unwrap_err();
+    assert!(matches!(reason(&status), Reason::WriteLost(_)), "{status:?}");
+    let passed = given.with_given(Context::new(), Context::new());
+    assert_eq!(caller.decide(query("#x"), &passed.encode()).await, "B in course-1");
 }

@@ -1,7 +1,8 @@
-//! Cursors that come back with another target or filter.
+//! Cursors that come back with another target or filter, or after a rollback.
 
-use anabranch_client::{Cursor, Filter, From, Read, event};
+use anabranch_client::{Cursor, Filter, From, Read, ReadError, event};
 
+use crate::backup::{roll_back, save_disk};
 use crate::groups::client;
 use crate::lifecycle::{at, refused};
 use crate::region::one_region;
@@ -71,4 +72,48 @@ async fn a_cursor_is_refused_only_if_it_has_passed_over_a_wanted_event() {
     client.conflicts().stream("a-1").after(after.clone()).page().await.unwrap();
     let error = client.conflicts().after(after).page().await.unwrap_err();
     assert!(error.to_string().contains("may skip conflicts"), "{error}");
+}
+
+#[tokio::test]
+async fn a_cursor_from_before_a_rollback_skips_no_new_event() {
+    let (dir, mut eu) = one_region();
+    at(&eu, "append a-1 Kept");
+    eu.stop();
+    save_disk(&eu);
+    eu.start();
+    (0..3).for_each(|_| drop(at(&eu, "append a-1 Lost")));
+    let old = client("eu", &eu);
+    let given = cursor_of(old.read_category("a")).await;
+    let passed = cursor_of(old.read_category("b")).await;
+    let of_conflicts = old.conflicts().page().await.unwrap().cursor;
+    let file = dir.path().join("cursor");
+    let subscribe = format!("subscribe --category a --cursor-file {} --limit", file.display());
+    at(&eu, &format!("{subscribe} 3"));
+    roll_back(&mut eu);
+    eu.start();
+    let new = client("eu", &eu);
+    for stream in ["b-1", "a-1", "a-1", "a-1", "a-1"] {
+        new.append(stream, event("New")).await.unwrap();
+    }
+
+    let of_b = new.read_category("b").from(From::Cursor(passed)).collect().await.unwrap();
+    assert_eq!(of_b.len(), 1, "a reader that has got no lost event just continues");
+    let after = |cursor: &Cursor| new.read_category("a").from(From::Cursor(cursor.clone()));
+    let refusal = after(&given).collect().await;
+    let Err(ReadError::WriteLost(lost)) = refusal else { panic!("{refusal:?}") };
+    new.save("old", &given).await.unwrap();
+    refused(&eu, "groups create g --category a --from savepoint:old", "were lost");
+    new.conflicts().after(of_conflicts).page().await.unwrap();
+
+    let session = new.session().token();
+    let rest = new.give_up().cursor(&given).send().await.unwrap();
+    assert_eq!(rest.lost, [lost]);
+    assert_eq!(new.session().token(), session, "the session has only new events");
+    let events = after(&rest.cursor.unwrap()).collect().await.unwrap();
+    assert_eq!(Vec::from_iter(events.iter().map(|one| &*one.kind)), ["New"; 4]);
+
+    // This cursor is from the middle of a batch.
+    refused(&eu, &format!("{subscribe} 1"), "were lost");
+    assert!(at(&eu, &format!("give-up --cursor-file {}", file.display())).contains("gave up"));
+    assert!(at(&eu, &format!("{subscribe} 1")).contains("a-1@1"));
 }

@@ -2,18 +2,21 @@
 //!
 //! Source: docs/adr/0045-conditions.md.
 
+use std::error::Error;
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::query::Condition;
-use anabranch_core::refusal::ConditionFailed;
+use anabranch_core::refusal::{ConditionFailed, WriteLost};
 use anabranch_core::sequencer::{Finding, Submission};
-use anabranch_core::{Context, Refusal};
+use anabranch_core::{Context, Cursor, Dot, ReadOrder, Refusal};
 use anabranch_log::store::StoreError;
 use anabranch_views::read::{Snapshot, first_failure, guarded_streams, is_surely_met};
 use tokio::time::{Instant, timeout_at};
 
+use super::cursors::resume;
+use super::read::NotRead;
 use super::{Call, Gateway};
 use crate::shard::{AppendError, Appended, Shard, ShardState};
 
@@ -35,6 +38,9 @@ impl Gateway {
             !submission.condition.as_deref().is_some_and(|of| self.is_abroad(shard, of));
         let read = submission.condition.as_deref().and_then(Condition::read);
         let search = Search { shard, account: &call.pass.account, deadline, read };
+        if let Some(condition) = submission.condition.as_deref_mut() {
+            search.resume(condition).await?;
+        }
         let mut came_back = false;
         let mut guarded = None;
         loop {
@@ -79,6 +85,27 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
+    /// Takes the cursor back, so that it hides no event that has got the number of a lost one.
+    async fn resume(&self, condition: &mut Condition) -> Result<(), Refusal> {
+        let applied = self.shard.state().frontier();
+        let context = std::mem::take(&mut condition.after);
+        let mut cursor = Cursor { order: ReadOrder::Regional, context };
+        let resumed = timeout_at(self.deadline, resume(self.shard, &mut cursor)).await;
+        resumed.map_err(|_| Refusal::no_leader(TOO_SLOW))?.map_err(|error| match error {
+            NotRead::Refused(refusal) => refusal,
+            NotRead::Failed(error) => unreadable(&error),
+        })?;
+        // Events that arrive from now on cannot be compared with the cursor, so the condition must see them.
+        for last in Vec::from_iter(cursor.context.last_stamps()) {
+            let first = Dot { seq: applied.seq(&last.origin).next(), origin: last.origin };
+            if first.seq <= last.seq && first.origin.shard == self.shard.id() {
+                cursor = cursor.without(&WriteLost { first, last: last.seq });
+            }
+        }
+        condition.after = cursor.context;
+        Ok(())
+    }
+
     /// Returns an applied event that fails the condition. If there is none, moves the cursor past all applied events.
     async fn failure(&self, condition: &mut Condition) -> Result<Option<ConditionFailed>, Refusal> {
         let state = self.shard.state();
@@ -117,10 +144,10 @@ impl Search<'_> {
         let searching =
             self.account.append_work(move |_| search(&state, &condition, read.as_ref()));
         let found = timeout_at(self.deadline, searching).await;
-        found.map_err(|_| Refusal::no_leader(TOO_SLOW))?.map_err(|error| {
-            Refusal::no_leader(format!(
-                "the leader cannot read the events for the condition: {error}"
-            ))
-        })
+        found.map_err(|_| Refusal::no_leader(TOO_SLOW))?.map_err(|error| unreadable(&error))
     }
+}
+
+fn unreadable(error: &dyn Error) -> Refusal {
+    Refusal::no_leader(format!("the leader cannot read the events for the condition: {error}"))
 }

@@ -32,6 +32,7 @@ pub mod carry;
 mod condition;
 mod counted;
 mod counters;
+pub mod cursors;
 mod failure;
 mod first_release;
 pub mod forward;

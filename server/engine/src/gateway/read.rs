@@ -24,6 +24,7 @@ use anabranch_views::read::{
 };
 use bytes::Bytes;
 
+use super::cursors::resume;
 use super::{Gateway, Pass, Taken, seen_in};
 use crate::shard::{Shard, ShardState};
 
@@ -70,6 +71,9 @@ impl Gateway {
         let session = spec.session;
         spec.session = seen_in_all(&session, &shards)?;
         if let read::From::Cursor(cursor) = &mut spec.from {
+            for shard in &shards {
+                resume(shard, cursor).await?;
+            }
             let given = seen_in_all(&cursor.context.given(), &shards)?;
             let mut passed = Context::new();
             shards.iter().for_each(|shard| passed.merge(&cursor.context.of_shard(shard.id())));

@@ -35,7 +35,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use anabranch_core::{Command, Context, DecodeError, Origin, Seq};
+use anabranch_core::{Command, Context, DecodeError, Origin, Seq, Stamp};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use crate::cache::ClockCache;
@@ -449,6 +449,12 @@ impl Store {
     /// the disk, so false proves nothing.
     pub fn is_absent(&self, all_of: &[&[Wanted<'_>]], covered: &Context) -> bool {
         self.try_parts().is_some_and(|parts| parts.live().index.is_absent(all_of, covered))
+    }
+
+    /// Returns the stamp of an event, if it is found without the disk and without waiting.
+    pub fn stamp_at_hand(&self, origin: &Origin, seq: Seq) -> Option<Stamp> {
+        let place = self.try_parts()?.live().index.bundle_at_hand(origin, seq)?;
+        (place.first..=place.last).contains(&seq).then_some(place.stamp)
     }
 
     /// Does the same as [`EventIndex::position_at_time`].

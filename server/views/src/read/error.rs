@@ -38,6 +38,9 @@ pub enum ReadError {
     /// The region has begun again from a snapshot, in which positions and revisions may differ.
     #[error("the region has begun a new incarnation from a snapshot; read again")]
     Replaced,
+    /// Other events have arrived under numbers that the cursor had passed. The next read finds the right place.
+    #[error("a region was rolled back after the cursor was made; read again")]
+    RolledBack,
     /// The node is shutting down.
     #[error("the node is shutting down")]
     Closed,

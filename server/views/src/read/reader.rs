@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anabranch_base::admission::{Account, Held};
 use anabranch_base::env::blocking;
+use anabranch_core::context::LastStamp;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Cursor, ReadOrder, SessionToken, Stamp};
 use anabranch_log::store::StoreError;
@@ -15,6 +16,7 @@ use super::given::Given;
 use super::life::Life;
 use super::listen::Listening;
 use super::open::{open, open_regional, selection};
+use super::rollback::{last_stamp, recheck};
 use super::sleep::{Passed, passed, sleep};
 use super::span::Span;
 use super::spec::{Direction, From, Spec, Target, Tuning};
@@ -86,6 +88,8 @@ pub struct Reader<V: View> {
     spoke: Instant,
     /// Cursor in the last frame.
     told: Context,
+    /// Stamps of the first cursor whose events this node has not yet compared with its own.
+    unchecked: Vec<LastStamp>,
     /// Account of the caller, if the read is charged to one.
     account: Option<Arc<Account>>,
     /// Charge for the last frame, until the next one is asked for.
@@ -123,8 +127,10 @@ impl<V: View> Reader<V> {
         let applied = span.iter().map(V::applied).collect();
         let mut wanted =
             if planted::is(Bug::SessionIgnored) { Context::new() } else { spec.session.clone() };
+        let mut unchecked = Vec::new();
         if let From::Cursor(cursor) = &spec.from {
             wanted.merge(&cursor.context.given());
+            unchecked.extend(cursor.context.last_stamps());
         }
         let began = Instant::now();
         for (view, wanted) in Vec::from_iter(span.parts(&wanted)) {
@@ -173,6 +179,7 @@ impl<V: View> Reader<V> {
             phase,
             spoke,
             told,
+            unchecked,
             account,
             held,
         })
@@ -203,7 +210,7 @@ impl<V: View> Reader<V> {
     /// # Errors
     /// [`ReadError::Store`] if events cannot be read, [`ReadError::Closed`] if the node is shutting down,
     /// [`ReadError::Replaced`] if the region has taken over another order, [`ReadError::Withheld`] if a required payload
-    /// is not in this region.
+    /// is not in this region, [`ReadError::RolledBack`] if the cursor stands for other events than the log has.
     ///
     /// # Panics
     /// If an earlier call was cancelled, because its future was dropped before its end.
@@ -283,17 +290,20 @@ impl<V: View> Reader<V> {
         batch.payloads_required = self.spec.payloads_required;
         let span = Arc::clone(&self.span);
         let mut listening = std::mem::take(&mut self.listening);
-        let (walk, listening, held, result) = blocking(move || {
+        let mut unchecked = std::mem::take(&mut self.unchecked);
+        let (walk, listening, unchecked, held, result) = blocking(move || {
             listening.renew(&span);
             let result = walk.step(&span, &mut batch);
             let result = result.and_then(|step| given.add(&span, &batch).map(|()| step));
             let held = turn.map(|turn| turn.end(batch.bytes()));
-            ((walk, given), listening, held, result.map(|step| (step, batch)))
+            let result = recheck(&span, &mut unchecked).and_then(|()| Ok((result?, batch)));
+            ((walk, given), listening, unchecked, held, result)
         })
         .await;
-        (self.walk, self.listening, self.held) = (Some(walk), listening, held);
+        (self.walk, self.listening, self.unchecked) = (Some(walk), listening, unchecked);
+        self.held = held;
         self.life.check(&self.span)?;
-        Ok(result?)
+        result
     }
 
     fn batch(&mut self, events: Vec<Delivered>) -> Frame {
@@ -354,7 +364,8 @@ impl<V: View> Reader<V> {
         }
         let before = if content.events() > 0 { &given.before } else { &given.cursor };
         let cursor = covered.map(|context| {
-            let cursor = Cursor { order: self.spec.order, context };
+            let stamps = self.span.iter().filter_map(last_stamp).chain(self.unchecked.clone());
+            let cursor = Cursor { order: self.spec.order, context }.with_stamps(stamps);
             // A reader of everything moves through a batch faster without the note.
             if self.spec.sends_runs() && !needs_later_event && given.cursor == cursor.context {
                 cursor
