@@ -166,6 +166,9 @@ pub struct Subscribed {
     /// regions.
     #[serde(with = "text::deliveries")]
     pub events: Vec<(u64, Dot)>,
+    /// Stamp of each of these events. It tells a lost event from a new one with its number.
+    #[serde(default, with = "text::list")]
+    pub stamps: Vec<Stamp>,
     /// Events that the subscriber received after it last saved its cursor and before it was killed. It
     /// received them again afterwards.
     #[serde(with = "text::deliveries")]
@@ -173,6 +176,9 @@ pub struct Subscribed {
     /// Events that a region must hold to continue at its last cursor.
     #[serde(default, with = "text")]
     pub needs: Context,
+    /// First event of its last cursor that a region has called lost.
+    #[serde(default, with = "text::option")]
+    pub told_lost: Option<Dot>,
     /// Number of times that the subscriber took its cursor to another region.
     pub moves: u32,
     /// Errors that a subscription should never see.

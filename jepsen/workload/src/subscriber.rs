@@ -84,8 +84,10 @@ pub(crate) async fn run(home: Home, nth: u32, goal: watch::Receiver<Option<Goal>
         category: category.clone(),
         complete: false,
         events: Vec::new(),
+        stamps: Vec::new(),
         forgotten: Vec::new(),
         needs: Context::new(),
+        told_lost: None,
         moves: 0,
         problems: Vec::new(),
     };
@@ -227,9 +229,12 @@ impl Subscriber {
                     Some(Err(ReadError::Unavailable { .. } | ReadError::Refused { code: Code::DataLoss, .. }))
                         if self.alone => return Left::Moved,
                     // Its cursor covers a lost event, so no further attempt can succeed.
-                    Some(Err(error @ ReadError::WriteLost(_))) if called => {
-                        self.deadline = Some(Instant::now());
-                        return Left::Broken(error.to_string());
+                    Some(Err(ReadError::WriteLost(lost))) => {
+                        if called {
+                            self.deadline = Some(Instant::now());
+                        }
+                        self.given.told_lost = Some(lost.first.clone());
+                        return Left::Broken(lost.to_string());
                     }
                     Some(Err(error)) => return Left::Broken(error.to_string()),
                     None => return Left::Broken("the subscription ended".into()),
@@ -247,6 +252,7 @@ impl Subscriber {
         if let Some(wanted) = &mut self.wanted {
             wanted.remove(&event.dot);
         }
+        self.given.stamps.push(event.stamp);
         self.given.events.push(place(event));
         if self.rng.random_bool(0.1) {
             self.keep(subscription);
@@ -269,6 +275,7 @@ impl Subscriber {
         } else {
             let forgotten = self.given.events.split_off(self.kept.1);
             self.given.forgotten.extend(forgotten);
+            self.given.stamps.truncate(self.kept.1);
         }
         let regions = self.home.sites.regions().len();
         if regions > 1 && self.rng.random_bool(0.7) {

@@ -29,6 +29,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
         for problem in &given.problems {
             verdict.check(lost, || format!("{}: {problem}", given.name));
         }
+        check_rollback(&mut verdict, case, given);
         // A cursor that has passed a lost deletion must not go on to the end as if nothing had happened.
         let has_gone_on = given.complete && !is_stranded(case, given);
         let oracle = if has_gone_on { &case.oracle } else { &before_loss };
@@ -42,7 +43,40 @@ pub fn check(case: &Case<'_>) -> Verdict {
 
 /// Returns true if the cursor needs events that were lost with a region.
 fn is_stranded(case: &Case<'_>, given: &Subscribed) -> bool {
-    !case.evidence.expectations.forgetful().is_empty() && case.oracle.may_have_lost(&given.needs)
+    !case.evidence.expectations.forgetful().is_empty()
+        && (case.oracle.may_have_lost(&given.needs) || given.told_lost.is_some())
+}
+
+/// Returns the received events that the regions show. Each comes with true if its number now belongs to another event.
+fn shown<'a>(case: &'a Case<'_>, given: &'a Subscribed) -> impl Iterator<Item = (&'a Dot, bool)> {
+    let received = given.events.iter().zip(&given.stamps);
+    received.filter_map(|((_, dot), stamp)| Some((dot, case.seen(dot)?.stamp != *stamp)))
+}
+
+/// Checks that a subscriber stops after an event that a rollback has replaced, and that it is not stopped for an intact one.
+fn check_rollback(verdict: &mut Verdict, case: &Case<'_>, given: &Subscribed) {
+    let name = &given.name;
+    let forgetful = case.evidence.expectations.forgetful();
+    let mut replaced: BTreeMap<&Origin, &Dot> = BTreeMap::new();
+    for (dot, is_replaced) in shown(case, given) {
+        let broken = |words: String| Broken::new(format!("{name} {words}")).dot(dot);
+        if is_replaced {
+            replaced.entry(&dot.origin).or_insert(dot);
+            let may_be = forgetful.contains(dot.origin.region.as_str());
+            verdict.check(may_be, || broken(format!("received {dot} with another stamp")));
+        } else if let Some(lost) = replaced.remove(&dot.origin) {
+            verdict
+                .check(false, || broken(format!("went on to {dot}, though {lost} was replaced")));
+        } else if let Some(first) = given.told_lost.as_ref().filter(|of| of.origin == dot.origin) {
+            verdict.check(dot.seq < first.seq, || broken(format!("was told that {dot} is lost")));
+        }
+    }
+    if let Some(first) = &given.told_lost {
+        let is_needed = given.needs.covers_dot(first);
+        verdict.check(is_needed && forgetful.contains(first.origin.region.as_str()), || {
+            format!("{name} was told that {first} is lost; it needs {}", given.needs)
+        });
+    }
 }
 
 fn is_due(oracle: &Oracle<'_>, given: &Subscribed, seen: &Seen) -> bool {
@@ -141,7 +175,8 @@ fn check_regional(verdict: &mut Verdict, case: &Case<'_>, oracle: &Oracle<'_>, g
     // A cursor depends on the events that the subscriber has received, and on the deletions that have hidden others from it.
     // If one of these is lost, the other regions refuse the cursor, or wait for the lost one.
     let unseen = || all.iter().any(|dot| case.seen(dot).is_none() && !oracle.may_be_absent(dot));
-    let may_depend = given.category.is_some() || oracle.has_holes() || unseen();
+    let replaced = || shown(case, given).any(|(_, is_replaced)| is_replaced);
+    let may_depend = given.category.is_some() || oracle.has_holes() || unseen() || replaced();
     let stranded = may_depend && is_stranded(case, given);
     verdict.check(!given.complete || stranded || missed.is_empty(), || {
         let some = &missed[..missed.len().min(3)];
@@ -245,6 +280,26 @@ mod tests {
         };
         assert!(holds(2));
         assert!(!holds(1), "the log has all that it needs");
+    }
+
+    #[test]
+    fn a_subscriber_stops_after_a_replaced_event_and_only_there() {
+        let holds = |is_replaced: bool, received: usize, is_told: bool| {
+            let mut evidence = sound();
+            evidence.expectations.rebuilt.insert("eu".into());
+            let given = &mut evidence.subscribed[1];
+            let first = given.events[0].1.clone();
+            given.stamps =
+                Vec::from_iter(evidence.regions["eu"].regional.iter().map(|seen| seen.stamp));
+            given.stamps[0].0 -= u64::from(is_replaced);
+            given.events.truncate(received);
+            given.needs.advance(&first.origin, first.seq);
+            given.told_lost = is_told.then_some(first);
+            judge(check, &evidence).holds()
+        };
+        assert!(holds(true, 1, true));
+        assert!(!holds(true, usize::MAX, false), "it has skipped the new event");
+        assert!(!holds(false, 1, true), "its event is intact");
     }
 
     #[test]

@@ -52,8 +52,10 @@ pub(crate) fn sound() -> Evidence {
         category: None,
         complete: true,
         events: events.clone(),
+        stamps: Vec::new(),
         forgotten: Vec::new(),
         needs: Context::new(),
+        told_lost: None,
         moves: 1,
         problems: Vec::new(),
     });

@@ -161,8 +161,10 @@ fn subscribed(name: String, order: Order, events: Vec<(u64, Dot)>) -> Subscribed
         category: None,
         complete: true,
         events,
+        stamps: Vec::new(),
         forgotten: Vec::new(),
         needs: Default::default(),
+        told_lost: None,
         moves: 40,
         problems: Vec::new(),
     }
