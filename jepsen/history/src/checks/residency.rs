@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_client::{Context, Dot, Event};
 use anabranch_core::event::category;
+use anabranch_core::prepared;
 use anabranch_core::residency::{Holders, Rule, WITHHELD, stream_of};
 
 use super::Verdict;
@@ -56,6 +57,8 @@ pub struct Sent {
     pub is_encrypted: bool,
     /// True if its append also has a stream with a home, so that it may be forwarded.
     pub may_be_forwarded: bool,
+    /// Name of its transaction, if it was prepared.
+    pub transaction: Option<String>,
     /// Answer.
     pub outcome: Outcome,
     /// Number of regions that had received it, if it was acknowledged for two regions.
@@ -141,7 +144,10 @@ pub fn check(
             // The rule of the time counts for each attempt. An earlier one may have been forwarded and refused.
             let is_of_earlier_rule =
                 sent.holders.is_none() && sent.may_be_forwarded && medium == Medium::Frames;
-            verdict.check(is_of_earlier_rule || holders.names().any(|name| name == region), || {
+            let may_have = is_of_earlier_rule
+                || holders.names().any(|name| name == region)
+                || truth.was_prepared_before_rule(sent);
+            verdict.check(may_have, || {
                 format!("{medium:?} of {region} contain payload {number}, which belongs to {holders}: {sent:?}")
             });
         }
@@ -204,14 +210,29 @@ impl Truth<'_> {
     /// Returns the holders by the latest rule that the region of the event held for its category. No category has
     /// both a rule and a pattern.
     fn holders(&self, stored: &Stored) -> Option<Holders> {
-        let stream = stream_of(category(&stored.event.stream));
+        self.holders_within(&stored.held, &stored.event.stream)
+    }
+
+    /// Returns true if the log shows that the event was prepared without a rule. A later rule does not cover that copy.
+    fn was_prepared_before_rule(&self, sent: &Sent) -> bool {
+        let Some(name) = sent.transaction.as_ref().filter(|_| sent.holders.is_none()) else {
+            return false;
+        };
+        // With access control, the name of the user follows.
+        let is_named = |(of, _): (&str, _)| of.split('@').next() == Some(name);
+        let is_of_it = |one: &&Stored| prepared::parts(&one.event.stream).is_some_and(is_named);
+        // The first event of a transaction's stream is its prepare.
+        let prepare = self.log.iter().find(is_of_it);
+        prepare.is_some_and(|prepare| self.holders_within(&prepare.held, &sent.stream).is_none())
+    }
+
+    fn holders_within(&self, held: &Context, stream: &str) -> Option<Holders> {
+        let stream = stream_of(category(stream));
         let applies = |rule: &str| {
             rule == stream || rule.strip_suffix('*').is_some_and(|start| stream.starts_with(start))
         };
-        let rules = self
-            .log
-            .iter()
-            .filter(|one| applies(&one.event.stream) && stored.held.covers_dot(&one.dot));
+        let rules =
+            self.log.iter().filter(|one| applies(&one.event.stream) && held.covers_dot(&one.dot));
         let rule = &rules.max_by_key(|one| (one.stamp, &one.dot))?.event;
         Rule::read(&rule.stream, &rule.kind, &rule.payload).ok()?.holders
     }

@@ -73,6 +73,7 @@ fn judge(change: impl FnOnce(&mut Story)) -> String {
     let outcome = Outcome::Written(dot);
     story.custody.sent.push(Sent {
         may_be_forwarded: false,
+        transaction: None,
         stream,
         holders: Some(holders()),
         is_encrypted: false,
@@ -118,6 +119,32 @@ fn leaks_wrong_labels_and_a_blind_search_are_found() {
     finds("Answers of us", |it| it.readings.nodes[1].regional = vec![whole()]);
     finds("has the label", |it| it.log[0] = stored("eu".parse().unwrap()));
     finds("misses it", |it| it.sightings = Sightings::default());
+}
+
+#[test]
+fn only_a_copy_that_was_prepared_before_the_rule_may_reach_an_excluded_region() {
+    let prepare = |it: &mut Story, is_before_rule: bool| {
+        let other = |seq, event| {
+            let dot = Dot { seq: Seq(seq), ..whole().dot };
+            let requests = [Request { producer: None, events: vec![event] }];
+            let event = Bundle::build(header(&dot, Stamp::ZERO), &requests).events().remove(0);
+            Stored { dot, event, ..stored(holders()) }
+        };
+        let rule = other(2, Rule { category: "user".into(), holders: Some(holders()) }.event());
+        let stream = prepared::stream_of("t@app", &rule.dot.origin.region);
+        let mut prepare =
+            other(3, anabranch_core::Event::bare(stream, prepared::PREPARED, Default::default()));
+        it.log[0].held.advance(&rule.dot.origin, rule.dot.seq);
+        if !is_before_rule {
+            prepare.held = it.log[0].held.clone();
+        }
+        it.log.extend([rule, prepare]);
+        it.custody.sent[0].holders = None;
+        it.custody.sent[0].transaction = Some("t".into());
+        it.sightings.search("us", Medium::Frames, &whole().payload);
+    };
+    assert_eq!(judge(|it| prepare(it, true)), "");
+    finds("Frames of us", |it| prepare(it, false));
 }
 
 #[test]

@@ -53,7 +53,11 @@ impl Actor {
             self.pause(3 * PAUSE).await;
             let Some(streams) = self.streams(&STEADY).await else { continue };
             let (numbers, events) = self.mark(&streams);
-            let prepared = self.client.prepare(&format!("marked{}", numbers.start), events).await;
+            let name = format!("marked{}", numbers.start);
+            for sent in &mut self.custody().sent[numbers.clone()] {
+                sent.transaction = Some(name.clone());
+            }
+            let prepared = self.client.prepare(&name, events).await;
             self.pause(2 * PAUSE).await;
             let region = self.any_region();
             let decider = self.connect(region);
@@ -118,6 +122,7 @@ impl Actor {
                 is_encrypted,
                 may_be_forwarded: streams.iter().any(|it| [HOMED, HUB].contains(&category(it)))
                     || (self.has_default_home && category(stream) == MOVING),
+                transaction: None,
                 outcome: Outcome::Unknown,
                 copies: None,
             });
