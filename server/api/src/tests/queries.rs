@@ -383,4 +383,13 @@ async fn a_condition_sees_the_events_that_have_got_the_numbers_of_lost_ones() {
     assert!(matches!(reason(&status), Reason::WriteLost(_)), "{status:?}");
     let passed = given.with_given(Context::new(), Context::new());
     assert_eq!(caller.decide(query("#x"), &passed.encode()).await, "B in course-1");
+    // The answers do not wait until the log has grown as long as the cursor.
+    let far = passed.context.last_stamps().map(|last| LastStamp { seq: last.seq.plus(10), ..last });
+    let far = Vec::from_iter(far);
+    let cut = far.iter().map(|last| (last.origin.clone(), last.seq)).collect();
+    let given = passed.moved_to(cut).with_stamps(far);
+    let status = caller.append(unless(query("#x"), &given.encode())).await.unwrap_err();
+    assert!(matches!(reason(&status), Reason::WriteLost(_)), "{status:?}");
+    let passed = given.with_given(Context::new(), Context::new());
+    assert_eq!(caller.decide(query("#x"), &passed.encode()).await, "B in course-1");
 }

@@ -277,12 +277,10 @@ impl Gateway {
         let Admitted { began, deadline, call, .. } = admitted;
         let account = &call.pass.account;
         let hops = call.hops;
-        if let Some(condition) = &append.submission.condition {
-            append.seen.merge(&condition.after.given());
-            // After a rollback, the cursor may have passed numbers that new events get. It would hide these from the condition.
-            if let Some(own) = shard.state().region(|region| region.origin().cloned()) {
-                append.seen.advance(&own, condition.after.seq(&own));
-            }
+        if let Some(condition) = &mut append.submission.condition {
+            append
+                .seen
+                .merge(&Box::pin(super::condition::needed_by(shard, condition, deadline)).await?);
         }
         self.await_seen(&append, deadline).await?;
         check_holders(shard, &append)?;

@@ -39,7 +39,9 @@ impl Gateway {
         let read = submission.condition.as_deref().and_then(Condition::read);
         let search = Search { shard, account: &call.pass.account, deadline, read };
         if let Some(condition) = submission.condition.as_deref_mut() {
-            search.resume(condition).await?;
+            let applied = shard.state().frontier();
+            resume_condition(shard, condition, deadline).await?;
+            drop_uncompared(shard, condition, &applied);
         }
         let mut came_back = false;
         let mut guarded = None;
@@ -75,6 +77,55 @@ impl Gateway {
     }
 }
 
+/// Returns the events that the region must hold before it checks a condition. Takes the cursor back first, if a rollback requires that.
+pub(super) async fn needed_by(
+    shard: &Shard,
+    condition: &mut Condition,
+    deadline: Instant,
+) -> Result<Context, Refusal> {
+    resume_condition(shard, condition, deadline).await?;
+    let after = &condition.after;
+    let mut needed = after.given();
+    // Without a stamp, nothing could tell the passed events from new ones with their numbers.
+    if let Some(own) = shard.state().region(|region| region.origin().cloned())
+        && !after.last_stamps().any(|last| last.origin == own && last.seq >= after.seq(&own))
+    {
+        needed.advance(&own, after.seq(&own));
+    }
+    Ok(needed)
+}
+
+/// Does the same as [`resume`], for the cursor of a condition.
+async fn resume_condition(
+    shard: &Shard,
+    condition: &mut Condition,
+    deadline: Instant,
+) -> Result<(), Refusal> {
+    let mut cursor = take_cursor(condition);
+    let resumed = timeout_at(deadline, resume(shard, &mut cursor)).await;
+    condition.after = cursor.context;
+    resumed.map_err(|_| Refusal::no_leader(TOO_SLOW))?.map_err(|error| match error {
+        NotRead::Refused(refusal) => refusal,
+        NotRead::Failed(error) => unreadable(&error),
+    })
+}
+
+/// Takes the cursor back to the `compared` events. Later ones may have the numbers of lost events, so the condition must see them.
+fn drop_uncompared(shard: &Shard, condition: &mut Condition, compared: &Context) {
+    let mut cursor = take_cursor(condition);
+    for last in Vec::from_iter(cursor.context.last_stamps()) {
+        let first = Dot { seq: compared.seq(&last.origin).next(), origin: last.origin };
+        if first.seq <= last.seq && first.origin.shard == shard.id() {
+            cursor = cursor.without(&WriteLost { first, last: last.seq });
+        }
+    }
+    condition.after = cursor.context;
+}
+
+fn take_cursor(condition: &mut Condition) -> Cursor {
+    Cursor { order: ReadOrder::Regional, context: std::mem::take(&mut condition.after) }
+}
+
 /// Searches of the applied log for one append.
 struct Search<'a> {
     shard: &'a Shard,
@@ -85,27 +136,6 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Takes the cursor back, so that it hides no event that has got the number of a lost one.
-    async fn resume(&self, condition: &mut Condition) -> Result<(), Refusal> {
-        let applied = self.shard.state().frontier();
-        let context = std::mem::take(&mut condition.after);
-        let mut cursor = Cursor { order: ReadOrder::Regional, context };
-        let resumed = timeout_at(self.deadline, resume(self.shard, &mut cursor)).await;
-        resumed.map_err(|_| Refusal::no_leader(TOO_SLOW))?.map_err(|error| match error {
-            NotRead::Refused(refusal) => refusal,
-            NotRead::Failed(error) => unreadable(&error),
-        })?;
-        // Events that arrive from now on cannot be compared with the cursor, so the condition must see them.
-        for last in Vec::from_iter(cursor.context.last_stamps()) {
-            let first = Dot { seq: applied.seq(&last.origin).next(), origin: last.origin };
-            if first.seq <= last.seq && first.origin.shard == self.shard.id() {
-                cursor = cursor.without(&WriteLost { first, last: last.seq });
-            }
-        }
-        condition.after = cursor.context;
-        Ok(())
-    }
-
     /// Returns an applied event that fails the condition. If there is none, moves the cursor past all applied events.
     async fn failure(&self, condition: &mut Condition) -> Result<Option<ConditionFailed>, Refusal> {
         let state = self.shard.state();
