@@ -43,7 +43,7 @@ pub enum Held {
     },
     /// Two histories exist under one origin. This ends when an operator has decided between them.
     #[error(
-        "{origin} has forked at {at}: two histories under one incarnation; rebuild that region"
+        "{origin} has forked at {at}: two histories under one incarnation; see docs/runbooks/region-set-back.md"
     )]
     Fork {
         /// Origin that has forked.
@@ -68,7 +68,7 @@ pub enum Held {
     /// Another region holds other events of the origin than this one, and the origin has signed both. Events that
     /// continue this region's history are still taken.
     #[error(
-        "{origin} has forked: it has given {via} other events up to {at} than this region; rebuild that region"
+        "{origin} has forked: it has given {via} other events up to {at} than this region; see docs/runbooks/region-set-back.md"
     )]
     TwoHistories {
         /// Origin that has forked.
