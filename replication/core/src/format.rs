@@ -79,6 +79,8 @@ impl Feature {
     pub const AGGREGATES: Self = Self::new(4, "this use of an aggregate");
     /// Saved keys of subjects that are split into parts early.
     pub const KEY_PARTS: Self = Self::new(4, "a copy of keys in several parts");
+    /// Receipts of consumer groups with a hash of their event's stamp.
+    pub const STAMPED_RECEIPTS: Self = Self::new(4, "a receipt with a stamp");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

@@ -11,9 +11,9 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
-use super::{Failed, Group, HELD_MAX, Outcome, Receipt};
+use super::lane::{self, LaneId};
+use super::{Failed, Group, HELD_MAX, Outcome, Receipt, Settings};
 use crate::context::Context;
-use crate::event::EventId;
 use crate::id::{Dot, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
@@ -49,9 +49,17 @@ pub struct Found {
 }
 
 impl Found {
-    /// Describes an event of this size. Two streams with the same hash only wait for each other.
-    pub fn new(dot: Dot, stream: &str, bytes: usize) -> Self {
-        Self { dot, lane: xxhash_rust::xxh3::xxh3_64(stream.as_bytes()), bytes }
+    /// Describes an event of this size for a group. Its receipts get the stamp, if there is one.
+    pub fn new(
+        settings: &Settings,
+        dot: Dot,
+        stream: &str,
+        stamp: Option<Stamp>,
+        bytes: usize,
+    ) -> Self {
+        let hash =
+            if settings.keeps_order() { lane::of_stream(stream) } else { lane::of_event(&dot) };
+        Self { dot, lane: stamp.map_or(hash, |stamp| lane::stamped(hash, stamp)), bytes }
     }
 }
 
@@ -135,13 +143,13 @@ pub struct Dispatch {
     /// Last event of each origin that came to wait.
     found: Context,
     /// Only searched, never listed.
-    lanes: HashMap<u64, Lane>,
+    lanes: HashMap<LaneId, Lane>,
     waiting: usize,
     arrivals: u64,
     /// Events that may go out, by their place.
     ready: BTreeMap<u64, Waiting>,
     /// Lanes whose first event has failed, by the end of its pause.
-    paused: BTreeSet<(Duration, u64)>,
+    paused: BTreeSet<(Duration, LaneId)>,
     /// Events that are out, by member. It may be gone.
     out: BTreeMap<u64, Vec<Lease>>,
     members: BTreeMap<u64, Member>,
@@ -177,16 +185,16 @@ impl Dispatch {
             .held
             .iter()
             .filter(|receipt| self.decides(&receipt.dot) && group.check(receipt).is_ok());
-        let mut held: BTreeMap<_, _> = held.map(|receipt| (receipt.lane, receipt)).collect();
+        let mut held: BTreeMap<_, _> = held.map(|receipt| (receipt.lane_id(), receipt)).collect();
         let mut waits_until = GRACE;
         for lease in self.out.remove(&request.member).unwrap_or_default() {
             if group.check(&lease.receipt).is_err() {
                 self.release(now, group, lease);
-            } else if held.remove(&lease.receipt.lane).is_some() {
+            } else if held.remove(&lease.receipt.lane_id()).is_some() {
                 self.out.entry(request.member).or_default().push(lease);
             } else {
                 waits_until = now + GRACE;
-                let lane = lease.receipt.lane;
+                let lane = lease.receipt.lane_id();
                 self.give_back(lease);
                 self.wake(group, lane);
             }
@@ -210,10 +218,7 @@ impl Dispatch {
     /// `read` has all events that were looked at.
     pub fn offer(&mut self, group: &Group, mut found: Vec<Found>, read: Context) {
         found.retain(|event| self.decides(&event.dot) && !group.has_passed(&event.dot));
-        for mut event in found {
-            if !group.settings.keeps_order() {
-                event.lane = xxhash_rust::xxh3::xxh3_64(&EventId::of_dot(&event.dot).0);
-            }
+        for event in found {
             let from = self.found.seq(&event.dot.origin).next();
             if !planted::is(Bug::SettlesAllBefore) {
                 self.found.advance(&event.dot.origin, event.dot.seq);
@@ -242,7 +247,7 @@ impl Dispatch {
         {
             let Some(attempt) = group.attempt(&first.event.dot) else {
                 self.waiting -= 1;
-                self.wake(group, first.event.lane);
+                self.wake(group, LaneId::of(first.event.lane));
                 continue;
             };
             let goes_alone = is_suspect(group, &first.event.dot);
@@ -270,7 +275,7 @@ impl Dispatch {
         }
         for lease in self.out.remove(&request.member).unwrap_or_default() {
             if receipts.contains(&lease.receipt) && group.check(&lease.receipt).is_ok() {
-                let lane = lease.receipt.lane;
+                let lane = lease.receipt.lane_id();
                 self.give_back(lease);
                 self.wake(group, lane);
             } else {
@@ -290,7 +295,8 @@ impl Dispatch {
     ) -> Option<Receipt> {
         self.follow(now, group, usize::MAX);
         let lane = group.failed.get(dot)?.lane;
-        let (_, from) = self.events_of(&BTreeSet::from([lane])).find(|(one, _)| *one == dot)?;
+        let (_, from) =
+            self.events_of(&BTreeSet::from([LaneId::of(lane)])).find(|(one, _)| *one == dot)?;
         let receipt = Receipt {
             dot: dot.clone(),
             attempt: group.attempt(dot)?,
@@ -425,12 +431,12 @@ impl Dispatch {
     /// Makes a lease for a receipt that this dispatch did not hand out, unless an event of its lane is out.
     fn adopt(&mut self, now: Duration, group: &Group, member: u64, receipt: &Receipt) {
         self.check_leases(now, group);
-        match self.lanes.entry(receipt.lane) {
+        match self.lanes.entry(receipt.lane_id()) {
             Entry::Vacant(lane) => _ = lane.insert(Lane::after(0)),
             Entry::Occupied(lane) => {
                 let Lane { first, events } = lane.into_mut();
                 match *first {
-                    First::Paused(until) => _ = self.paused.remove(&(until, receipt.lane)),
+                    First::Paused(until) => _ = self.paused.remove(&(until, receipt.lane_id())),
                     First::Ahead(nth) => match self.ready.remove(&nth) {
                         Some(ready) => events.push_front(ready),
                         None => return,
@@ -444,7 +450,8 @@ impl Dispatch {
 
     /// Lets the lane of a settled attempt go on: at once, or after a pause if the event comes again.
     fn release(&mut self, now: Duration, group: &Group, lease: Lease) {
-        let Receipt { attempt, lane, .. } = lease.receipt;
+        let attempt = lease.receipt.attempt;
+        let lane = lease.receipt.lane_id();
         if group.attempt(&lease.receipt.dot).is_none() {
             self.waiting -= usize::from(lease.taken.is_some());
             return self.wake(group, lane);
@@ -470,7 +477,7 @@ impl Dispatch {
     /// Puts the event of a lease back at the front of its lane. Returns the lane.
     fn give_back(&mut self, Lease { receipt, taken, .. }: Lease) -> &mut Lane {
         let Receipt { dot, from, lane, .. } = receipt;
-        let own = self.lanes.entry(lane).or_insert_with(|| Lane::after(0));
+        let own = self.lanes.entry(LaneId::of(lane)).or_insert_with(|| Lane::after(0));
         if let Some((bytes, nth)) = taken {
             own.events.push_front(Waiting { event: Found { dot, lane, bytes }, from, nth });
         }
@@ -478,14 +485,15 @@ impl Dispatch {
     }
 
     /// Returns the events of some lanes, wherever they are. Each has the first number that is passed with it.
-    fn events_of<'a>(&'a self, lanes: &BTreeSet<u64>) -> impl Iterator<Item = (&'a Dot, Seq)> {
+    fn events_of<'a>(&'a self, lanes: &BTreeSet<LaneId>) -> impl Iterator<Item = (&'a Dot, Seq)> {
         let own = lanes.iter().filter_map(|lane| self.lanes.get(lane));
         let waiting = own.flat_map(|lane| match lane.first {
             First::Ahead(nth) => lane.events.iter().chain(self.ready.get(&nth)),
             First::Paused(_) => lane.events.iter().chain(None),
         });
         let out = self.out.values().flatten().filter(|lease| lease.taken.is_some());
-        let out = out.map(|lease| &lease.receipt).filter(|receipt| lanes.contains(&receipt.lane));
+        let out =
+            out.map(|lease| &lease.receipt).filter(|receipt| lanes.contains(&receipt.lane_id()));
         waiting
             .map(|one| (&one.event.dot, one.from))
             .chain(out.map(|receipt| (&receipt.dot, receipt.from)))
@@ -494,7 +502,7 @@ impl Dispatch {
     /// Lets those of these failed events wait again that neither wait nor are out. They keep the order of their failures.
     fn wait_again(&mut self, group: &Group, mut events: Vec<(&Dot, &Failed)>) {
         events.retain(|(dot, _)| self.decides(dot));
-        let lanes: BTreeSet<u64> = events.iter().map(|(_, failed)| failed.lane).collect();
+        let lanes = BTreeSet::from_iter(events.iter().map(|(_, failed)| LaneId::of(failed.lane)));
         let waiting = self.events_of(&lanes).map(|(dot, _)| dot);
         let waiting: BTreeSet<&Dot> =
             waiting.filter(|dot| group.failed.contains_key(dot)).collect();
@@ -513,7 +521,7 @@ impl Dispatch {
         self.arrivals += 1;
         self.waiting += 1;
         let nth = self.arrivals;
-        match self.lanes.entry(event.lane) {
+        match self.lanes.entry(LaneId::of(event.lane)) {
             Entry::Occupied(lane) => lane.into_mut().events.push_back(Waiting { event, from, nth }),
             Entry::Vacant(lane) => {
                 lane.insert(Lane::after(nth));
@@ -523,7 +531,7 @@ impl Dispatch {
     }
 
     /// Drops the settled events at the front of a lane, and lets the next one go out. None of the lane may be ready or out.
-    fn wake(&mut self, group: &Group, lane: u64) {
+    fn wake(&mut self, group: &Group, lane: LaneId) {
         let Entry::Occupied(mut entry) = self.lanes.entry(lane) else { return };
         let Lane { first, events } = entry.get_mut();
         while events.front().is_some_and(|next| group.attempt(&next.event.dot).is_none()) {

@@ -12,6 +12,7 @@
 mod attempts;
 mod dispatch;
 mod dots;
+mod lane;
 mod record;
 mod retrace;
 mod stored;

@@ -61,7 +61,7 @@ pub struct Receipt {
     /// First number of the origin that is passed with the event. Those before the event are not for the
     /// group. So settled events leave no gaps between them.
     pub from: Seq,
-    /// Hash of the event's stream.
+    /// Hash of the event's stream and stamp (`groups::lane`).
     pub(super) lane: u64,
     /// Start of the group under which it was given.
     pub(super) start: u64,

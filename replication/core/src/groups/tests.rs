@@ -198,7 +198,12 @@ impl World {
         dispatch.hear(now, &group, request);
         if let Some(read) = dispatch.wants(now, &group, request.credits) {
             let new = self.sites[nth].orders().filter(|(dot, _)| !read.covers_dot(dot));
-            let found = new.map(|(dot, stream)| Found::new(dot, &stream, 1)).collect();
+            let stamped = |(dot, stream): (Dot, String)| {
+                // Lanes must be the same with and without a stamp.
+                let stamp = dot.seq.0.is_multiple_of(2).then_some(at(dot.seq.0));
+                Found::new(&group.settings, dot, &stream, stamp, 1)
+            };
+            let found = new.map(stamped).collect();
             dispatch.offer(&group, found, self.sites[nth].region.frontier().clone());
         }
         let taken = dispatch.take(now, &group, request);
@@ -536,7 +541,11 @@ fn a_long_run_of_other_events_is_passed_but_not_an_event_before_it() {
     let mut group = world.sites[0].group().clone();
     let mut dispatch = Dispatch::new(&group, &world.sites[0].region);
     let dot = Dot { origin: origin("eu"), seq: Seq(5) };
-    dispatch.offer(&group, vec![Found::new(dot.clone(), "order-1", 1)], cut(&[("eu", 20_000)]));
+    dispatch.offer(
+        &group,
+        vec![Found::new(&group.settings, dot.clone(), "order-1", None, 1)],
+        cut(&[("eu", 20_000)]),
+    );
     let (receipt, outcome) = dispatch.sweep(Duration::from_secs(1), &group).remove(0);
     group.settle(receipt, outcome, at(1));
     assert!(!group.has_passed(&dot));
@@ -566,7 +575,9 @@ fn only_a_group_of_another_protocol_hands_out_two_events_of_a_stream_at_once() {
         dispatch.hear(now, group, &request);
         dispatch.offer(
             group,
-            [2, 3].map(|seq| Found::new(dot(seq), "order-1", 1)).into(),
+            [2, 3]
+                .map(|seq| Found::new(&group.settings, dot(seq), "order-1", Some(at(seq)), 1))
+                .into(),
             cut(&[("eu", 3)]),
         );
         assert_eq!(dispatch.take(now, group, &request).len(), at_once);

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
+use anabranch_core::format::Feature;
 use anabranch_core::groups::{
     Dispatch, Found, Group, GroupRefused, Outcome, Receipt, Record, Request, Why,
 };
@@ -365,10 +366,13 @@ impl Claim<'_> {
         let running = Arc::clone(&self.running);
         let (found, Scanned { read, is_end }) = blocking(move || {
             let mut found = Vec::new();
+            let has_stamps =
+                state.region(|region| region.format().allows(Feature::STAMPED_RECEIPTS));
             let search = running.search.get_or_init(|| Search::of(&settings));
             let step = search.scan(&*state, read, |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-                found.push(Found::new(dot, event.stream, event.encoded.len()));
+                let stamp = has_stamps.then(|| bundle.stamp());
+                found.push(Found::new(&settings, dot, event.stream, stamp, event.encoded.len()));
             });
             step.map(|step| (found, step))
         })

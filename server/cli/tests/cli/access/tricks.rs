@@ -73,7 +73,7 @@ async fn a_receipt_that_is_made_up_shows_nothing_of_another_stream() {
     let root = node.root();
     root.append("orders-1", event("Placed")).await.unwrap();
     node.done("groups create mine --category orders --user eve");
-    let secret = root.append("wages-1", event("Raised")).await.unwrap().first;
+    let secret = root.append("wages-1", event("Raised")).await.unwrap();
     let mut groups = GroupsClient::new(node.channel(Some("eve")));
     let fetch = |number| wire::FetchRequest {
         group: "mine".into(),
@@ -94,8 +94,8 @@ async fn a_receipt_that_is_made_up_shows_nothing_of_another_stream() {
         }
         assert!(number < 1_000);
     }
-    let mut forged = Receipt::decode(receipt).unwrap();
-    forged.dot.seq = Seq(secret.seq.0);
+    let mut forged = Receipt::decode(receipt).unwrap().with_stamp(secret.stamp);
+    forged.dot.seq = Seq(secret.first.seq.0);
     let settlements = vec![wire::Settlement {
         receipt: forged.encode(),
         outcome: wire::settlement::Outcome::Park.into(),

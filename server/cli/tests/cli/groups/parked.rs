@@ -26,7 +26,7 @@ async fn park_unseen(client: &Client, events: usize) -> usize {
         let parks = chunk.iter().map(|one| {
             receipt.dot = one.dot.clone();
             receipt.from = one.dot.seq;
-            (receipt.encode(), Outcome::Park("bad".into()))
+            (receipt.clone().with_stamp(one.stamp).encode(), Outcome::Park("bad".into()))
         });
         let refused = member.settle(&Vec::from_iter(parks)).await.unwrap();
         assert!(refused.iter().all(|one| one.why == Why::Full), "{refused:?}");
@@ -72,7 +72,9 @@ async fn an_appended_record_cannot_park_an_event_that_is_not_for_the_group() {
     let group = client.group("work");
     group.create().category("job").await.unwrap();
     let mut receipt = Receipt::decode(only(&group.member()).await.receipt).unwrap();
-    receipt.dot = client.append("other-1", event("Queued")).await.unwrap().first;
+    let other = client.append("other-1", event("Queued")).await.unwrap();
+    receipt = receipt.with_stamp(other.stamp);
+    receipt.dot = other.first;
     for outcome in [Outcome::Park, Outcome::Retry] {
         let record = Record::Settled(vec![(receipt.clone(), outcome("bad".into()))]).event("work");
         let refused =

@@ -1,4 +1,4 @@
-//! Checks the receipts that this leader has not handed out. They come from an earlier leader, or are made up.
+//! Checks the receipts that this leader has not handed out. They come from an earlier leader, from before a rollback, or are made up.
 //!
 //! A receipt also passes a range of events before its own. A made-up range could skip the whole log. And each made-up
 //! receipt could leave a gap, which every node keeps in memory.
@@ -7,9 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
+use anabranch_core::format::Feature;
 use anabranch_core::groups::{self, Receipt, Record, Why};
 use anabranch_core::{Context, Dot, Event, Refusal, Seq};
-use anabranch_views::read::groups::Search;
+use anabranch_log::store::StoreError;
+use anabranch_views::read::groups::{Search, by_dots};
 
 use super::era_of;
 use crate::gateway::Gateway;
@@ -50,7 +52,7 @@ impl Gateway {
     ) -> Result<BTreeSet<Dot>, Refusal> {
         let running = self.inner.dispatches[&shard.id()].lock().running.get(name).cloned();
         let mut forged = BTreeSet::new();
-        let wide: Vec<Receipt> = shard.state().region(|region| {
+        let mut unleased: Vec<Receipt> = shard.state().region(|region| {
             let (group, era) = match era_of(shard, region, name) {
                 // The sequencer still recognises a retry after its group was deleted.
                 Err(Refusal::Group(_)) => return Ok::<_, Refusal>(Vec::new()),
@@ -68,15 +70,45 @@ impl Gateway {
             let refused =
                 receipts.extract_if(.., |one| !has_room || !region.frontier().covers_dot(&one.dot));
             forged.extend(refused.map(|one| one.dot.clone()));
-            Ok(receipts.into_iter().filter(|one| one.from < one.dot.seq).cloned().collect())
+            Ok(receipts.into_iter().cloned().collect())
         })?;
-        if !wide.is_empty() {
+        let doubted =
+            Vec::from_iter(unleased.iter().filter(|one| is_in_doubt(shard.state(), one)).cloned());
+        if !doubted.is_empty() {
+            let state = Arc::clone(shard.state());
+            forged.extend(account.append_work(move |_| of_other_events(&state, doubted)).await?);
+        }
+        unleased.retain(|one| one.from < one.dot.seq);
+        if !unleased.is_empty() {
             let state = Arc::clone(shard.state());
             let name = name.to_owned();
-            forged.extend(account.append_work(move |_| skipping(&state, &name, wide)).await?);
+            forged.extend(account.append_work(move |_| skipping(&state, &name, unleased)).await?);
         }
         Ok(forged)
     }
+}
+
+/// Returns true if only the disk can tell that a receipt is for the event that has its dot.
+fn is_in_doubt(state: &ShardState, receipt: &Receipt) -> bool {
+    let stamp = state.store().stamp_at_hand(&receipt.dot.origin, receipt.dot.seq);
+    !stamp.is_some_and(|stamp| receipt.has_stamp(stamp))
+        && state.region(|region| region.format().allows(Feature::STAMPED_RECEIPTS))
+}
+
+/// Returns the events whose receipts were given for a lost event with the same dot. Waits for the disk.
+fn of_other_events(state: &ShardState, receipts: Vec<Receipt>) -> Result<Vec<Dot>, Refusal> {
+    let dots = receipts.iter().map(|one| one.dot.clone()).collect();
+    let events = by_dots(state.store(), dots, |one| (one.stamp(), one.event.stream.to_string()));
+    let events = events.map_err(unreadable)?;
+    let is_of_other = |one: &Receipt| {
+        let event = events.get(&one.dot);
+        event.is_some_and(|(stamp, stream)| !one.has_stamp(*stamp) && !one.is_unstamped(stream))
+    };
+    Ok(receipts.into_iter().filter(is_of_other).map(|one| one.dot).collect())
+}
+
+fn unreadable(error: StoreError) -> Refusal {
+    Refusal::no_leader(format!("this node cannot read the events: {error}"))
 }
 
 /// Returns the events whose receipts would also pass an event that the group has yet to handle. Waits for the disk.
@@ -98,9 +130,7 @@ fn skipping(state: &ShardState, name: &str, mut open: Vec<Receipt>) -> Result<Ve
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
                 waiting.extend((!group.has_passed(&dot)).then_some(dot));
             })
-            .map_err(|error| {
-                Refusal::no_leader(format!("this node cannot read the events: {error}"))
-            })?;
+            .map_err(unreadable)?;
         let skips = |one: &mut Receipt| {
             let first = Dot { seq: one.from, ..one.dot.clone() };
             waiting.range(first..one.dot.clone()).next().is_some()
