@@ -67,6 +67,18 @@ async fn a_receipt_from_before_a_rollback_does_not_settle_a_new_event() {
 }
 
 #[tokio::test]
+async fn a_receipt_from_before_format_4_still_counts() {
+    const HASH_OF_STREAM: u64 = 0x2e0b_2cbd_f4a8_b6cc;
+    let (_dir, eu) = one_region();
+    let client = client("eu", &eu);
+    let (group, delivery) = first_of_three(&client, SOON).await;
+    let rest = &delivery.receipt[..delivery.receipt.len() - 8];
+    let old = [rest, &HASH_OF_STREAM.to_le_bytes()].concat();
+    assert_ne!(old, delivery.receipt);
+    assert_eq!(group.member().settle(&[(old.into(), Outcome::Done)]).await.unwrap(), []);
+}
+
+#[tokio::test]
 async fn the_leader_does_not_settle_a_forged_receipt_that_a_member_claims_to_hold() {
     let (_dir, mut eu) = one_region();
     let client = client("eu", &eu);
