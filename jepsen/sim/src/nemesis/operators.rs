@@ -61,6 +61,10 @@ impl Nemesis {
 
     /// Helps a region that could not heal itself, as the runbook says.
     pub(super) fn help_renewal(&mut self, cluster: &mut Cluster) {
+        // Later, the run restarts all nodes. A renewal that no leader can confirm then must not look unfinished.
+        if self.renewal.is_some() && self.operators_are_done(cluster) {
+            self.renewal = None;
+        }
         let Some((_, region, by)) = self.renewal.take_if(|(at, ..)| *at <= cluster.elapsed())
         else {
             return;
