@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anabranch_client::{Dot, Order, Origin};
+use anabranch_core::retention::is_marker;
 
 use super::{Broken, Verdict};
 use crate::case::Case;
@@ -65,15 +66,24 @@ fn find_unsure<'a>(case: &Case<'a>, reads: &[&Walked]) -> BTreeSet<&'a Dot> {
     let forgetful = case.evidence.expectations.forgetful();
     let there = reads.iter().filter(|read| forgetful.contains(&*read.region));
     let Some(last) = there.map(|read| read.returned).max() else { return BTreeSet::new() };
-    let deleted = case.evidence.history.notes.iter().filter_map(|note| match note {
-        Note::Deleting { stream, at } if *at <= last => Some(stream),
-        _ => None,
-    });
-    let deleted = BTreeSet::from_iter(deleted);
-    let is_older = |dot| case.op_of(dot).is_some_and(|op| case.op(op).called <= last);
+    let mut deletions: BTreeMap<&str, usize> = BTreeMap::new();
+    for note in &case.evidence.history.notes {
+        if let Note::Deleting { stream, at } = note
+            && *at <= last
+        {
+            *deletions.entry(stream).or_default() += 1;
+        }
+    }
+    let may_be_deleted = |seen: &&Seen| {
+        let deletions = deletions.get(&*seen.stream).copied().unwrap_or_default();
+        match case.op_of(&seen.dot) {
+            Some(op) => deletions > 0 && case.op(op).called <= last,
+            // A second deletion hides the marker of the first.
+            None => deletions > 1 && is_marker(&seen.kind),
+        }
+    };
     let events = case.logs.iter().flat_map(|log| log.events());
-    let events = events.filter(|seen| deleted.contains(&seen.stream)).map(|seen| &seen.dot);
-    events.filter(|dot| is_older(dot)).collect()
+    events.filter(may_be_deleted).map(|seen| &seen.dot).collect()
 }
 
 fn find<'a>(case: &Case<'a>, category: &'a str, reads: &[&Walked]) -> Category<'a> {
@@ -270,6 +280,27 @@ mod tests {
             part(&mut twice, first + 1).shown.insert(0, again);
             assert!(judge(check, &twice).broken > 0, "twice, note {first}");
         }
+    }
+
+    #[test]
+    fn a_lost_deletion_may_hide_the_marker_of_an_earlier_one() {
+        let is_unsure = |deletions: usize| {
+            let mut evidence = walked();
+            evidence.expectations.lost.insert("us".into());
+            let read = part(&mut evidence, 0).clone();
+            let marker = &read.shown[0].1;
+            let orders =
+                evidence.regions.values_mut().flat_map(|it| [&mut it.regional, &mut it.global]);
+            for seen in orders.flatten().filter(|seen| seen.dot == *marker) {
+                seen.id = anabranch_client::EventId::of_dot(marker);
+                seen.kind = anabranch_core::retention::DELETED.into();
+            }
+            let deleting = Note::Deleting { stream: "b".into(), at: Duration::ZERO };
+            evidence.history.notes.extend(vec![deleting; deletions]);
+            find_unsure(&Case::new(&evidence), &[&read]).contains(marker)
+        };
+        assert!(!is_unsure(1));
+        assert!(is_unsure(2));
     }
 
     #[test]
