@@ -13,7 +13,8 @@ use crate::shard::Shard;
 
 /// Returns a cursor of these shards as it is sent to a caller. A reader does this for its own cursors.
 pub fn stamped<'a>(cursor: Cursor, shards: impl IntoIterator<Item = &'a Shard>) -> Cursor {
-    cursor.with_stamps(shards.into_iter().filter_map(|shard| last_stamp(&**shard.state())))
+    let order = cursor.order;
+    cursor.with_stamps(shards.into_iter().filter_map(|shard| last_stamp(&**shard.state(), order)))
 }
 
 /// Returns the events of a cursor in whose place a shard holds others.

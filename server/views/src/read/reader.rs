@@ -364,7 +364,8 @@ impl<V: View> Reader<V> {
         }
         let before = if content.events() > 0 { &given.before } else { &given.cursor };
         let cursor = covered.map(|context| {
-            let stamps = self.span.iter().filter_map(last_stamp).chain(self.unchecked.clone());
+            let stamps = self.span.iter().filter_map(|view| last_stamp(view, self.spec.order));
+            let stamps = stamps.chain(self.unchecked.clone());
             let cursor = Cursor { order: self.spec.order, context }.with_stamps(stamps);
             // A reader of everything moves through a batch faster without the note.
             if self.spec.sends_runs() && !needs_later_event && given.cursor == cursor.context {

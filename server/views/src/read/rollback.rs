@@ -4,7 +4,7 @@
 use anabranch_core::context::LastStamp;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::WriteLost;
-use anabranch_core::{Context, Dot, Seq};
+use anabranch_core::{Context, Dot, ReadOrder, Seq};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 
@@ -14,8 +14,14 @@ use super::span::Span;
 use super::view::View;
 
 /// Returns the stamp that a shard notes in a cursor. Call it after the cursor has got its place.
-pub fn last_stamp(view: &impl View) -> Option<LastStamp> {
+///
+/// Among several members, another region holds each final event. Cursors in global order then need no stamp, and
+/// are the same in every region.
+pub fn last_stamp(view: &impl View, order: ReadOrder) -> Option<LastStamp> {
     view.region(|region| {
+        if order == ReadOrder::Global && region.members().len() > 1 {
+            return None;
+        }
         let origin = region.origin()?.clone();
         let head = region.head(&origin);
         Some(LastStamp { origin, seq: head.seq, stamp: head.stamp })
