@@ -105,12 +105,12 @@ impl Arrived {
         result
     }
 
-    /// Keeps the heads, and returns the base for a snapshot of the log.
-    pub fn into_stored(self) -> Bytes {
-        let (base, _, pin) = self.keep();
-        base.encode_pinned(pin)
+    /// Returns the base for a snapshot of the log.
+    pub fn stored(&self) -> Bytes {
+        self.base.encode_pinned(self.heads.pin())
     }
 
+    /// Leaves the heads on the disk. Call it before the snapshot is put in use.
     pub(in crate::shard) fn keep(self) -> (Base, Region, Pin) {
         (self.base, *self.region, self.heads.keep())
     }

@@ -95,8 +95,7 @@ impl Checkpointer {
         }
     }
 
-    /// Replaces the applied state. `switch` gets the base, and must put it in force in the store. It must not look at
-    /// the region.
+    /// Replaces the applied state. `switch` must put the snapshot in force in the store. It must not look at the region.
     ///
     /// # Errors
     /// The disk failed, or an invariant is violated. The shard must stop then.
@@ -104,7 +103,7 @@ impl Checkpointer {
         &self,
         arrived: Arrived,
         missing: Missing,
-        switch: impl FnOnce(Bytes) -> io::Result<()>,
+        switch: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let shard = self.config.shard;
         let _upkeep = self.upkeep.lock();
@@ -120,12 +119,12 @@ impl Checkpointer {
         // Even a failed attempt ends the purge that is under way.
         self.state.tally().installs.fetch_add(1, Ordering::Relaxed);
         forget_derived(shard, &*self.parts.checkpoints)?;
-        self.put_lacking(arrived.base().entry, true).map_err(io::Error::other)?;
+        self.replace_lacking(arrived.base().entry).map_err(io::Error::other)?;
         let (base, mut region, pin) = arrived.keep();
         self.config.limit(&mut region);
         let born = region.born();
         self.state.replace(&base, || {
-            switch(base.encode_pinned(pin))?;
+            switch()?;
             store_equals(&self.state.store().frontier(), &region)?;
             let files = &self.heads.files;
             files.switch(pin)?;

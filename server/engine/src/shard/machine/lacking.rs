@@ -21,6 +21,11 @@ impl Checkpointer {
         self.parts.checkpoints.put(&self.lacking_name(), at, &[lacking])
     }
 
+    /// Saves the list for a received snapshot. If the disk is full, removes the old list, so that the next start searches.
+    pub(super) fn replace_lacking(&self, at: u64) -> Result<(), CheckpointError> {
+        self.put_lacking(at, true).or_else(|_| self.parts.checkpoints.forget(&self.lacking_name()))
+    }
+
     /// Loads the list. If a snapshot has none, as after a restore, searches the events up to the `applied` entry.
     pub(super) fn load_lacking(&self, applied: u64) -> anyhow::Result<()> {
         let state = &self.state;

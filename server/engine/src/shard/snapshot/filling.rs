@@ -71,7 +71,7 @@ impl Filling {
         let born = arrived.region().born();
         let born = born.ok_or(SnapshotError::Invalid { what: "its region was not born yet" })?;
         let filled = Filled { born, nodes: kept.resume.nodes()?, format, last: kept.last };
-        blocking(|| kept.commit(arrived.into_stored())).await?;
+        blocking(|| kept.commit_with(arrived)).await?;
         purge_through(&self.log, filled.last, format).await?;
         Ok(filled)
     }
@@ -85,7 +85,7 @@ impl SnapshotSink for Filling {
     fn finish(self: Box<Self>) -> Result<Staged, SnapshotFailed> {
         let (arrived, kept) = self.intake.finish(|_| Ok(()))?;
         let resume = kept.resume.clone();
-        Ok(Staged { resume, install: Box::new(|| Ok(kept.commit(arrived.into_stored())?)) })
+        Ok(Staged { resume, install: Box::new(|| Ok(kept.commit_with(arrived)?)) })
     }
 }
 

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anabranch_core::{Command, Stamp};
+use anabranch_core::Command;
 use anabranch_log::RecordId;
 use anabranch_log::disk::Disk;
-use anabranch_log::store::{SnapshotWriter, Store, StoreError};
+use anabranch_log::store::{PreparedSnapshot, SnapshotWriter, Store, StoreError};
 use anabranch_raft::Resume;
 use bytes::Bytes;
 
@@ -34,12 +34,11 @@ enum Stage {
     Failed,
 }
 
-/// The checked events of a snapshot. They are not in use yet.
+/// The checked events of a snapshot, and its base. They are durable, but not in use yet.
 pub(super) struct Kept {
-    writer: SnapshotWriter,
+    prepared: PreparedSnapshot,
     pub(super) resume: Resume,
     pub(super) last: RecordId,
-    stamp: Stamp,
 }
 
 impl Intake {
@@ -104,6 +103,8 @@ impl Intake {
     }
 
     /// Checks that the events are those of the state. `edit` may then change the state.
+    ///
+    /// It writes all that the snapshot needs. A full disk fails it here, where the transfer can still be repeated.
     pub(super) fn finish(
         self,
         edit: impl FnOnce(&mut Arrived) -> Result<(), SnapshotError>,
@@ -117,14 +118,22 @@ impl Intake {
         require(fit, "its events do not fit its state")?;
         edit(&mut arrived)?;
         let resume = Resume { index: arrived.base().entry, bytes: arrived.base().resume.clone() };
+        let last = resume.entry()?;
         let stamp = arrived.region().last_stamp();
-        Ok((*arrived, Kept { writer: self.writer, last: resume.entry()?, resume, stamp }))
+        let prepared = self.writer.finish_install(last, stamp, &[arrived.stored()])?;
+        Ok((*arrived, Kept { prepared, last, resume }))
     }
 }
 
 impl Kept {
     /// Puts the events and their base in use, durably.
-    pub(super) fn commit(self, base: Bytes) -> Result<(), StoreError> {
-        self.writer.finish_install(self.last, self.stamp, &[base])?.commit().map(drop)
+    pub(super) fn commit(self) -> Result<(), StoreError> {
+        self.prepared.commit().map(drop)
+    }
+
+    /// Does the same for a shard that does not run, and leaves the heads for its start.
+    pub(super) fn commit_with(self, arrived: Arrived) -> Result<(), StoreError> {
+        arrived.keep();
+        self.commit()
     }
 }

@@ -58,7 +58,7 @@ impl Received {
     /// Replaces the state and the events of the shard. After [`SnapshotError::Store`], both are unchanged. After any
     /// other error, the shard must stop.
     pub(in crate::shard) fn install(self) -> Result<(), SnapshotError> {
-        let switch = |base| self.kept.commit(base).map_err(io::Error::other);
+        let switch = || self.kept.commit().map_err(io::Error::other);
         let installed = self.machine.install(self.arrived, self.missing, switch);
         installed.map_err(|error| {
             error.downcast().map_or_else(SnapshotError::State, SnapshotError::Store)

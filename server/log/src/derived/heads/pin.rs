@@ -118,6 +118,11 @@ impl NewSeries {
         self.path.ancestors().skip(1).try_for_each(|dir| self.disk.sync_dir(dir))
     }
 
+    /// Returns the pin of the finished file.
+    pub fn pin(&self) -> Pin {
+        self.pin
+    }
+
     /// Leaves the finished file on the disk. The next start removes it, unless the base has its pin.
     pub fn keep(mut self) -> Pin {
         self.is_kept = true;
