@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use anabranch_core::Cursor;
+use anabranch_server::hex::{from_hex, to_hex};
 use serde_json::{Deserializer, Value};
 
 use crate::site::{REGIONS, Site, eventually};
@@ -66,14 +68,20 @@ fn parts(output: &str) -> Vec<Value> {
     documents.unwrap_or_else(|_| output.lines().map(Value::from).collect())
 }
 
-/// Returns true if `new` differs from `old` only by further fields.
+/// Returns a cursor's text as it was before cursors had stamps.
+fn unstamped(text: &Value) -> Option<Value> {
+    let cursor = Cursor::decode(from_hex(text.as_str()?)?).ok()?;
+    Some(to_hex(&cursor.with_stamps([]).encode()).into())
+}
+
+/// Returns true if `new` differs from `old` only by further fields, or by the stamps in its cursors.
 fn extends(new: &Value, old: &Value) -> bool {
     match (new, old) {
         (_, Value::Object(old)) => old.iter().all(|(key, old)| extends(&new[key], old)),
         (Value::Array(new), Value::Array(old)) => {
             new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
         }
-        _ => new == old,
+        _ => new == old || unstamped(new).as_ref() == Some(old),
     }
 }
 
