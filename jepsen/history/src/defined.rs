@@ -131,19 +131,20 @@ impl Declared {
     /// Computes the aggregates of the category, by stream, from the set of events alone.
     ///
     /// `merged` are all declarations of this version, of which this one is the latest. `settled` has the
-    /// position of each event that is final in the global order.
+    /// position of each event that is final in the global order. `knew` tells if one event's region held another's.
     pub fn fold<'a>(
         self,
         merged: &[Self],
         seen: impl Iterator<Item = &'a Seen>,
         settled: &BTreeMap<&Dot, u64>,
+        knew: Knew<'_>,
     ) -> BTreeMap<&'a str, Map<String, Json>> {
         let mut streams: BTreeMap<&str, Vec<&Seen>> = BTreeMap::new();
         for seen in seen.filter(|seen| category(&seen.stream) == self.category) {
             streams.entry(&seen.stream).or_default().push(seen);
         }
         let folded = |(stream, events): (_, Vec<&Seen>)| {
-            let mut fields = self.fold_stream(&events, settled);
+            let mut fields = self.fold_stream(&events, settled, knew);
             let count = fields["events"].clone();
             fields.extend(merged.iter().map(|one| (own_field(one.home), count.clone())));
             (stream, fields)
@@ -151,14 +152,19 @@ impl Declared {
         streams.into_iter().map(folded).collect()
     }
 
-    fn fold_stream(self, events: &[&Seen], settled: &BTreeMap<&Dot, u64>) -> Map<String, Json> {
+    fn fold_stream(
+        self,
+        events: &[&Seen],
+        settled: &BTreeMap<&Dot, u64>,
+        knew: Knew<'_>,
+    ) -> Map<String, Json> {
         // A retry that reached a second region is a second event, but counts only once.
         let ids: BTreeSet<_> = events.iter().map(|seen| seen.id).collect();
         let mut by: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();
         for seen in events {
             by.entry(seen.dot.origin.region.as_str()).or_default().insert(seen.id);
         }
-        let last = events.iter().max_by_key(|seen| (seen.stamp, &seen.dot));
+        let last = last_write(events, knew);
         let mut fields = Map::new();
         fields.insert("events".into(), ids.len().into());
         fields.insert("regions".into(), by.keys().copied().collect());
@@ -203,6 +209,25 @@ impl Declared {
     }
 }
 
+/// Returns true if the region that wrote the first event held the second one, which has another origin.
+pub type Knew<'a> = &'a dyn Fn(&Dot, &Dot) -> bool;
+
+/// Returns the latest event that no other has replaced. A retried write is gone if any of its copies was replaced.
+fn last_write<'a>(events: &[&'a Seen], knew: Knew<'_>) -> Option<&'a Seen> {
+    let held = |later: &Dot, earlier: &Dot| {
+        if later.origin == earlier.origin { later.seq > earlier.seq } else { knew(later, earlier) }
+    };
+    let is_gone = |one: &Seen| {
+        let mut copies =
+            events.iter().filter(|copy| copy.id == one.id && !held(&one.dot, &copy.dot));
+        copies.any(|copy| events.iter().any(|by| held(&by.dot, &copy.dot)))
+    };
+    let mut latest = events.to_vec();
+    latest.sort_by(|one, other| (other.stamp, &other.dot).cmp(&(one.stamp, &one.dot)));
+    // Retries in opposite orders can replace each other.
+    latest.iter().find(|one| !is_gone(one)).or(latest.first()).copied()
+}
+
 /// Counts how often the region changes from one event to the next. Also returns the last region. A request that
 /// was written twice counts once, at its first place.
 fn turns<'a>(events: impl Iterator<Item = &'a Seen>) -> (Json, Json) {
@@ -223,6 +248,19 @@ mod tests {
     use anabranch_core::declared::Declare;
 
     use super::*;
+
+    #[test]
+    fn a_write_that_replaces_the_first_copy_of_a_retry_is_the_last_one() {
+        let mut events = crate::checks::testing::sound().regions["eu"].regional.clone();
+        // The first two are of eu, and the third is of us.
+        events.truncate(3);
+        let last = |events: &[Seen]| {
+            last_write(&Vec::from_iter(events), &|_, _| false).unwrap().dot.clone()
+        };
+        assert_eq!(last(&events), events[2].dot);
+        events[2].id = events[0].id;
+        assert_eq!(last(&events), events[1].dot);
+    }
 
     #[test]
     fn only_definers_declare_definitions() {

@@ -63,6 +63,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
             &merged,
             read.regional.iter().filter(|seen| !is_marker(&seen.kind)),
             &settled,
+            &|later, earlier| case.knew(later, earlier),
         );
         let streams: BTreeMap<&str, _> = aggregates.iter().map(|one| (&*one.stream, one)).collect();
         for stream in streams.keys().filter(|stream| !expected.contains_key(**stream)) {
@@ -126,6 +127,7 @@ mod tests {
             &merged,
             read.regional.iter().filter(|seen| !is_marker(&seen.kind)),
             &settled,
+            &|_, _| false,
         );
         let turns = &folded["set-1"]["turns"];
         assert_eq!(turns["tentative"], 1, "the retry does not count as a change of region");
