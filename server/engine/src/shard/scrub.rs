@@ -21,7 +21,7 @@ const TURN_BYTES: usize = 16 * 1024 * 1024;
 const STEP_BYTES_MIN: usize = 16 * 1024;
 /// Longest turn, so that neither a repair nor a stop has to wait.
 const TURN_MAX: Duration = Duration::from_secs(1);
-/// Pause after a step that has to be tried again.
+/// Longest pause after a step that has to be tried again. It is never longer than the time between two passes.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// The schedule of the passes.
@@ -66,7 +66,7 @@ impl Scrub {
                 Ok(_) => {}
                 Err(ScrubError::Postponed(why)) => {
                     tracing::warn!(why, "the scrub continues later");
-                    self.due = Instant::now() + RETRY_AFTER;
+                    self.due = Instant::now() + RETRY_AFTER.min(self.machine.config.scrub_every);
                     break;
                 }
                 Err(damage) => found.push(damage),
