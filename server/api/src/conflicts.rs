@@ -12,7 +12,7 @@ use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, RegionName, SessionToken, ShardId};
-use anabranch_engine::gateway::cursors::{resume, stamped};
+use anabranch_engine::gateway::cursors::stamped;
 use anabranch_engine::gateway::read::covering;
 use anabranch_engine::gateway::{Pass, seen_in};
 use anabranch_engine::shard::Shard;
@@ -298,12 +298,12 @@ impl Lists {
         }
         if let Some(after) = &mut all.after {
             for shard in shards.of_target(&all.target) {
-                resume(shard, after).await.map_err(not_read)?;
+                api.gateway.resume(shard, after).await.map_err(not_read)?;
                 // Events that arrive during the wait must be compared too.
                 if after.context.last_stamps().any(|last| last.origin.shard == shard.id()) {
                     let token = SessionToken { context: after.context.clone() }.encode();
                     api.await_session(shard, token, deadline_ms).await?;
-                    resume(shard, after).await.map_err(not_read)?;
+                    api.gateway.resume(shard, after).await.map_err(not_read)?;
                 }
             }
         }

@@ -24,7 +24,7 @@ impl Api {
             cursor.transpose().map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
         let mut lost = Vec::new();
         if let Some(cursor) = &mut cursor {
-            lost = self.give_up_replaced(cursor, &mut session).await?;
+            lost = self.give_up_replaced(cursor, &mut session, request.missing).await?;
         }
         let mut given = session.clone();
         let mut passed = session.clone();
@@ -50,22 +50,28 @@ impl Api {
     }
 
     /// Removes the events from a cursor whose numbers now belong to others. Returns those that its reader was given.
+    /// Without `missing`, it keeps given events that another region may still hold.
     async fn give_up_replaced(
         &self,
         cursor: &mut Cursor,
         session: &mut Context,
+        missing: bool,
     ) -> Result<Vec<WriteLost>, Status> {
         let mut lost = Vec::new();
         for shard in self.gateway.shards().iter() {
             let replaced = replaced_in(shard, &cursor.context).await;
             for gone in replaced.map_err(|error| of_read(error.into()))? {
-                lost.extend(gone.within(&cursor.context.given()));
+                let origin = gone.first.origin.clone();
+                if let Some(given) = gone.within(&cursor.context.given()) {
+                    if !missing && !self.gateway.is_only_branch(shard, &origin).await {
+                        continue;
+                    }
+                    lost.push(given);
+                }
                 *cursor = cursor.without(&gone);
                 // The session may have seen the new events, so it loses only the numbers that no event has.
-                let origin = &gone.first.origin;
-                let held = session.seq(origin).min(shard.state().frontier().seq(origin));
-                *session = session.without(origin);
-                session.advance(origin, held);
+                let first = Dot { seq: shard.state().frontier().seq(&origin).next(), origin };
+                WriteLost { first, ..gone }.remove_from(session);
             }
         }
         Ok(lost)

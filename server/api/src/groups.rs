@@ -15,7 +15,7 @@ use anabranch_core::sequencer::Submission;
 use anabranch_core::{
     Context, Cursor, Dot, Event, EventId, ReadOrder, Refusal, RegionName, SessionToken,
 };
-use anabranch_engine::gateway::cursors::{resume, stamped};
+use anabranch_engine::gateway::cursors::stamped;
 use anabranch_engine::gateway::validate::{at_most, check_group};
 use anabranch_engine::gateway::{Append, AppendError, Call, Failed, Pass, wire};
 use anabranch_engine::shard::{Shard, group_place};
@@ -353,7 +353,7 @@ impl Api {
                 let token = SessionToken { context: cursor.context.given() }.encode();
                 self.await_session(shard, token, 0).await?;
                 let held = state.frontier();
-                resume(shard, &mut cursor).await.map_err(super::read::not_read)?;
+                self.gateway.resume(shard, &mut cursor).await.map_err(super::read::not_read)?;
                 Ok(cursor.context.meet(&held))
             }
         }

@@ -1,11 +1,15 @@
 //! Cursors that come back with another target or filter, or after a rollback.
 
+use std::time::Duration;
+
 use anabranch_client::{Cursor, Filter, From, Read, ReadError, event};
+use tempfile::TempDir;
 
 use crate::backup::{roll_back, save_disk};
 use crate::groups::client;
 use crate::lifecycle::{at, refused};
-use crate::region::one_region;
+use crate::region::{Region, eventually, one_region, two_regions};
+use crate::{anabranch, run, text};
 
 /// Returns the cursor after the last event, as a program would load it.
 async fn cursor_of(read: Read) -> Cursor {
@@ -116,4 +120,61 @@ async fn a_cursor_from_before_a_rollback_skips_no_new_event() {
     refused(&eu, &format!("{subscribe} 1"), "were lost");
     assert!(at(&eu, &format!("give-up --cursor-file {}", file.display())).contains("gave up"));
     assert!(at(&eu, &format!("{subscribe} 1")).contains("a-1@1"));
+}
+
+/// Gives a reader an event of eu, rolls eu back while us is down, and replaces the event. Returns the reader's cursor.
+async fn replaced_unheard(is_replicated: bool) -> (TempDir, [Region; 2], Cursor) {
+    let (dir, [mut eu, mut us]) = two_regions();
+    at(&eu, "append a-1 Kept --regions 2 --within 60");
+    eu.stop();
+    save_disk(&eu);
+    if is_replicated {
+        eu.start();
+        at(&eu, "append a-1 Given --regions 2 --within 60");
+        us.stop();
+    } else {
+        us.stop();
+        eu.start();
+        at(&eu, "append a-1 Given");
+    }
+    let given = cursor_of(client("eu", &eu).read_category("a")).await;
+    roll_back(&mut eu);
+    eu.start();
+    at(&eu, "append a-1 New");
+    (dir, [eu, us], given)
+}
+
+/// Checks that the region neither continues the cursor, nor calls its events lost.
+async fn is_only_missing(region: &Region, given: &Cursor) {
+    let client = client("eu", region);
+    let read = client.read_category("a").from(From::Cursor(given.clone()));
+    let refusal = read.timeout(Duration::from_secs(3)).collect().await;
+    assert!(matches!(refusal, Err(ReadError::NotCaughtUp { .. })), "{refusal:?}");
+    assert_eq!(client.give_up().cursor(given).send().await.unwrap().lost, []);
+    assert_eq!(client.give_up().cursor(given).missing().send().await.unwrap().lost.len(), 1);
+}
+
+#[tokio::test]
+async fn a_forked_region_does_not_call_events_lost_that_another_region_holds() {
+    let (_dir, [eu, mut us], given) = replaced_unheard(true).await;
+    is_only_missing(&eu, &given).await;
+    us.spawn(anabranch::<&str>([]));
+    eventually("the regions have met", || {
+        text(&run(["status", "-e", &eu.endpoint]).stdout).contains("has forked")
+    });
+    is_only_missing(&eu, &given).await;
+}
+
+#[tokio::test]
+async fn replaced_events_are_lost_once_all_regions_have_answered() {
+    let (_dir, [eu, mut us], given) = replaced_unheard(false).await;
+    is_only_missing(&eu, &given).await;
+    us.start();
+    at(&eu, "append a-1 Heard --regions 2 --within 60");
+    for (name, region) in [("eu", &eu), ("us", &us)] {
+        let client = client(name, region);
+        let refusal = client.read_category("a").from(From::Cursor(given.clone())).collect().await;
+        let Err(ReadError::WriteLost(lost)) = refusal else { panic!("{name}: {refusal:?}") };
+        assert_eq!(client.give_up().cursor(&given).send().await.unwrap().lost, [lost]);
+    }
 }

@@ -278,9 +278,9 @@ impl Gateway {
         let account = &call.pass.account;
         let hops = call.hops;
         if let Some(condition) = &mut append.submission.condition {
-            append
-                .seen
-                .merge(&Box::pin(super::condition::needed_by(shard, condition, deadline)).await?);
+            append.seen.merge(
+                &Box::pin(super::condition::needed_by(self, shard, condition, deadline)).await?,
+            );
         }
         self.await_seen(&append, deadline).await?;
         check_holders(shard, &append)?;

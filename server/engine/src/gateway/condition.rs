@@ -15,7 +15,6 @@ use anabranch_log::store::StoreError;
 use anabranch_views::read::{Snapshot, first_failure, guarded_streams, is_surely_met};
 use tokio::time::{Instant, timeout_at};
 
-use super::cursors::resume;
 use super::read::NotRead;
 use super::{Call, Gateway};
 use crate::shard::{AppendError, Appended, Shard, ShardState};
@@ -40,7 +39,7 @@ impl Gateway {
         let search = Search { shard, account: &call.pass.account, deadline, read };
         if let Some(condition) = submission.condition.as_deref_mut() {
             let applied = shard.state().frontier();
-            resume_condition(shard, condition, deadline).await?;
+            resume_condition(self, shard, condition, deadline).await?;
             drop_uncompared(shard, condition, &applied);
         }
         let mut came_back = false;
@@ -79,11 +78,12 @@ impl Gateway {
 
 /// Returns the events that the region must hold before it checks a condition. Takes the cursor back first, if a rollback requires that.
 pub(super) async fn needed_by(
+    gateway: &Gateway,
     shard: &Shard,
     condition: &mut Condition,
     deadline: Instant,
 ) -> Result<Context, Refusal> {
-    resume_condition(shard, condition, deadline).await?;
+    resume_condition(gateway, shard, condition, deadline).await?;
     let after = &condition.after;
     let mut needed = after.given();
     // Without a stamp, nothing could tell the passed events from new ones with their numbers.
@@ -95,14 +95,15 @@ pub(super) async fn needed_by(
     Ok(needed)
 }
 
-/// Does the same as [`resume`], for the cursor of a condition.
+/// Does the same as [`Gateway::resume`], for the cursor of a condition.
 async fn resume_condition(
+    gateway: &Gateway,
     shard: &Shard,
     condition: &mut Condition,
     deadline: Instant,
 ) -> Result<(), Refusal> {
     let mut cursor = take_cursor(condition);
-    let resumed = timeout_at(deadline, resume(shard, &mut cursor)).await;
+    let resumed = timeout_at(deadline, gateway.resume(shard, &mut cursor)).await;
     condition.after = cursor.context;
     resumed.map_err(|_| Refusal::no_leader(TOO_SLOW))?.map_err(|error| match error {
         NotRead::Refused(refusal) => refusal,

@@ -24,7 +24,6 @@ use anabranch_views::read::{
 };
 use bytes::Bytes;
 
-use super::cursors::resume;
 use super::{Gateway, Pass, Taken, seen_in};
 use crate::shard::{Shard, ShardState};
 
@@ -72,7 +71,7 @@ impl Gateway {
         spec.session = seen_in_all(&session, &shards)?;
         if let read::From::Cursor(cursor) = &mut spec.from {
             for shard in &shards {
-                resume(shard, cursor).await?;
+                self.resume(shard, cursor).await?;
             }
             let given = seen_in_all(&cursor.context.given(), &shards)?;
             let mut passed = Context::new();

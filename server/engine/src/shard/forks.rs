@@ -62,6 +62,12 @@ impl Heads {
         Self { shard: shard.0, ends, forked }
     }
 
+    /// Returns the call that asks another region for a comparison.
+    pub(crate) fn question(state: &ShardState, shard: ShardId) -> Call {
+        let message = Self::of(state, shard, Vec::new()).encode();
+        Call { method: COMPARE_HEADS.to_owned(), message, ..Call::default() }
+    }
+
     /// Returns the shard that the question is about.
     pub fn shard(&self) -> ShardId {
         ShardId(self.shard)
@@ -106,7 +112,7 @@ impl Heads {
     }
 
     /// Returns the origins that have another history in this log. Reads at most one bundle of each origin that it holds.
-    async fn contradicted_by(mut self, state: &Arc<ShardState>) -> Vec<Origin> {
+    pub(crate) async fn contradicted_by(mut self, state: &Arc<ShardState>) -> Vec<Origin> {
         let held = state.frontier();
         self.forked.retain(|origin| held.seq(origin) > Seq(0));
         self.ends.retain(|(origin, last, _)| (Seq(1)..=held.seq(origin)).contains(last));
@@ -134,8 +140,7 @@ pub(crate) async fn compare_with(
     shard: ShardId,
     other: &RegionName,
 ) -> Option<Vec<Fork>> {
-    let message = Heads::of(state, shard, Vec::new()).encode();
-    let call = Call { method: COMPARE_HEADS.to_owned(), message, ..Call::default() };
+    let call = Heads::question(state, shard);
     let answer = gossip.ask(other, shard, carried::call(call), ANSWER_WITHIN).await;
     let theirs = match carried::read_answered(answer.ok()?).ok()? {
         Err(status) if status.code() == Code::Unimplemented => return Some(Vec::new()),
