@@ -21,7 +21,7 @@ impl Checkpointer {
         self.parts.checkpoints.put(&self.lacking_name(), at, &[lacking])
     }
 
-    /// Saves the list for a received snapshot. If the disk is full, removes the old list, so that the next start searches.
+    /// Saves the list for a received snapshot. If that fails, as on a full disk, removes the old list, so that the next start searches.
     pub(super) fn replace_lacking(&self, at: u64) -> Result<(), CheckpointError> {
         self.put_lacking(at, true).or_else(|_| self.parts.checkpoints.forget(&self.lacking_name()))
     }
