@@ -22,9 +22,10 @@ use crate::shard::{AppendError, Appended, Shard, ShardState};
 const TOO_SLOW: &str = "the condition was not checked before the deadline; nothing was written";
 
 impl Gateway {
-    /// Does as [`Shard::append_here`], and searches the log for the submission's condition as often as needed.
+    /// Does as [`Shard::append_here`], and checks the submission's condition.
     ///
-    /// A match goes to the sequencer too: it may be the first attempt of this very append.
+    /// The cursor may have passed events that this node has not applied. These may have the numbers of lost events, so the
+    /// condition must see them. If it fails on one, that event is compared with the cursor, and the append is tried again.
     pub(super) async fn append_on_condition(
         &self,
         shard: &Shard,
@@ -32,16 +33,44 @@ impl Gateway {
         deadline: Instant,
         mut submission: Submission,
     ) -> Result<Appended, AppendError> {
+        loop {
+            let began = Instant::now();
+            let read = submission.condition.as_deref().and_then(Condition::read);
+            let search = Search { shard, account: &call.pass.account, deadline, read };
+            let mut uncompared = Vec::new();
+            if let Some(condition) = submission.condition.as_deref_mut() {
+                let applied = shard.state().frontier();
+                resume_condition(self, shard, condition, deadline).await?;
+                uncompared = passed_beyond(shard, &condition.after, &applied);
+            }
+            let again = (!uncompared.is_empty()).then(|| Box::new(submission.clone()));
+            if let Some(condition) = submission.condition.as_deref_mut() {
+                take_back(condition, &uncompared);
+            }
+            let result = self.search_and_append(&search, call, submission).await;
+            let Some((again, cause)) = again.zip(cause_among(&uncompared, &result)) else {
+                return result;
+            };
+            let held = shard.await_context(&cause, deadline).await;
+            held.map_err(|_| Refusal::no_leader(TOO_SLOW))?;
+            submission = *again;
+            submission.grow_older(began.elapsed());
+        }
+    }
+
+    /// Searches the log for the condition as often as needed, and appends.
+    ///
+    /// A match goes to the sequencer too: it may be the first attempt of this very append.
+    async fn search_and_append(
+        &self,
+        search: &Search<'_>,
+        call: &Call,
+        mut submission: Submission,
+    ) -> Result<Appended, AppendError> {
+        let Search { shard, deadline, .. } = *search;
         // Another home searches for itself.
         let mut searches =
             !submission.condition.as_deref().is_some_and(|of| self.is_abroad(shard, of));
-        let read = submission.condition.as_deref().and_then(Condition::read);
-        let search = Search { shard, account: &call.pass.account, deadline, read };
-        if let Some(condition) = submission.condition.as_deref_mut() {
-            let applied = shard.state().frontier();
-            resume_condition(self, shard, condition, deadline).await?;
-            drop_uncompared(shard, condition, &applied);
-        }
         let mut came_back = false;
         let mut guarded = None;
         loop {
@@ -111,16 +140,29 @@ async fn resume_condition(
     })
 }
 
-/// Takes the cursor back to the `compared` events. Later ones may have the numbers of lost events, so the condition must see them.
-fn drop_uncompared(shard: &Shard, condition: &mut Condition, compared: &Context) {
-    let mut cursor = take_cursor(condition);
-    for last in Vec::from_iter(cursor.context.last_stamps()) {
+/// Returns the events beyond `compared` for which the cursor has a stamp.
+fn passed_beyond(shard: &Shard, cursor: &Context, compared: &Context) -> Vec<WriteLost> {
+    let ranges = cursor.last_stamps().filter(|last| last.origin.shard == shard.id()).map(|last| {
         let first = Dot { seq: compared.seq(&last.origin).next(), origin: last.origin };
-        if first.seq <= last.seq && first.origin.shard == shard.id() {
-            cursor = cursor.without(&WriteLost { first, last: last.seq });
-        }
+        WriteLost { first, last: last.seq }
+    });
+    ranges.filter(|range| range.first.seq <= range.last).collect()
+}
+
+fn take_back(condition: &mut Condition, ranges: &[WriteLost]) {
+    for range in ranges {
+        condition.after = take_cursor(condition).without(range).context;
     }
-    condition.after = cursor.context;
+}
+
+/// Returns the cut up to the event that has failed the condition, if that is in one of the ranges.
+fn cause_among(ranges: &[WriteLost], result: &Result<Appended, AppendError>) -> Option<Context> {
+    let Err(AppendError::Refused(refusal)) = result else { return None };
+    let Dot { origin, seq } = refusal.condition_failed()?.event;
+    let has_it = |range: &WriteLost| {
+        range.first.origin == origin && (range.first.seq..=range.last).contains(&seq)
+    };
+    ranges.iter().any(has_it).then(|| Context::from_iter([(origin, seq)]))
 }
 
 fn take_cursor(condition: &mut Condition) -> Cursor {
