@@ -27,6 +27,7 @@ use super::append::AppendError;
 use super::backup_check::BackupAhead;
 use super::clock_guard::{ClockDoubted, ClockGuard, LEAP, Reading};
 use super::inlet::Inlet;
+use super::pace::Pace;
 
 /// Time that a fresh process listens for regions that it does not hear.
 const LISTEN: Duration = Duration::from_secs(2);
@@ -122,6 +123,7 @@ pub(super) struct Watch {
     others: Vec<RegionName>,
     drift_max: Duration,
     guard: ClockGuard,
+    pace: Pace,
     leads: bool,
     /// True once this process has listened to the other regions, or has followed a leader that had.
     listened: bool,
@@ -154,6 +156,7 @@ impl Watch {
             others,
             drift_max,
             guard,
+            pace: Pace::default(),
             leads: false,
             listened,
             told_whole: false,
@@ -186,6 +189,7 @@ impl Watch {
 
     fn check(&mut self, now: Reading, last: Stamp) -> Result<(), ClockDoubted> {
         self.guard.know_log(now, last.unix_ms());
+        self.pace.note(now.monotonic, last);
         let checked = self.inlet.with_times(now.monotonic, |times| self.guard.check(now, times));
         let judged = self.guard.judged(now, &checked);
         let listens = self.leads && !self.listened;
@@ -235,6 +239,11 @@ impl Watch {
     /// that is. To refuse appends would not help: other regions already hold back the log's events.
     pub(super) fn stamping_ms(&self, unix_ms: u64, last: Stamp) -> u64 {
         if last.ahead_of(unix_ms) > self.drift_max { last.unix_ms() } else { unix_ms }
+    }
+
+    /// Returns the age in stamps of a request that was first sent `ago`; see [`Pace::age`].
+    pub(super) fn age(&self, now_ms: u64, ago: Duration) -> Duration {
+        self.pace.age(self.clock.monotonic(), now_ms, ago)
     }
 
     fn listens(&mut self, now: Reading, last: Stamp) -> bool {

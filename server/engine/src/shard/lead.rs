@@ -471,11 +471,17 @@ impl Reign {
             return refuse_all(jobs, &refusal);
         }
         let unix_ms = lead.watch.stamping_ms(unix_ms, self.sequencer.last_stamp());
-        let (submissions, replies): (Vec<_>, Vec<_>) = jobs.into_iter().map(Job::take_up).unzip();
+        let (mut submissions, replies): (Vec<_>, Vec<_>) =
+            jobs.into_iter().map(Job::take_up).unzip();
         if submissions.iter().any(|(submission, _)| changes_class(submission)) {
             self.sequencer.set_silent(lead.silent(Instant::now() < self.sessions_open));
         }
-        self.sequencer.set_floor(lead.state.siblings().newest());
+        let floor = lead.state.siblings().newest();
+        self.sequencer.set_floor(floor);
+        let now_ms = unix_ms.max(floor.max(self.sequencer.last_stamp()).unix_ms());
+        for (Submission { first_sent, .. }, _) in &mut submissions {
+            *first_sent = first_sent.map(|ago| lead.watch.age(now_ms, ago));
+        }
         let state = Arc::clone(&lead.state);
         if has_rules && !self.sequencer.has_salt_seed() {
             self.sequencer.set_salt_seed(SaltSeed(lead.secret().0));

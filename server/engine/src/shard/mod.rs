@@ -30,6 +30,7 @@ mod memory;
 mod open;
 pub mod order;
 mod outlet;
+mod pace;
 mod payloads;
 mod recall;
 mod repair;
