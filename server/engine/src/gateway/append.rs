@@ -293,11 +293,12 @@ impl Gateway {
         loop {
             // The sequencer decides whether the stream is at home here, after it has looked for a retry of
             // what this region wrote itself.
-            let has_more_to_try = (hops < HOPS_MAX && has_home(shard, &append)) || may_ask(&append);
+            let is_homed = has_home(shard, &append);
+            let has_more_to_try = (hops < HOPS_MAX && is_homed) || may_ask(&append);
             let again = has_more_to_try.then(|| append.clone());
             let fence = match hops {
                 0 => Fence::default(),
-                _ => shard.state().region(|region| Fence::raise(region, &mut append))?,
+                _ => shard.state().region(|region| Fence::raise(region, &mut append, is_homed))?,
             };
             let sequenced = self.sequence_here(shard, append, &mut admitted).await;
             let error = match sequenced {

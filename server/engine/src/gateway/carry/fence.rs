@@ -3,7 +3,7 @@
 //! The answer to a carried append can be lost. The region that carried it then sends the retry to whichever home it
 //! knows by then, or writes it itself. That recognises the first attempt only if the attempt precedes the change of the
 //! home. So a region takes a carried append only if the sender knew of the last declaration or end, and if no
-//! concurrent declaration can still replace that.
+//! concurrent declaration can still replace that. After an end it takes none: the sender writes the retry itself.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,11 @@ pub(in crate::gateway) struct Fence(BTreeSet<String>);
 
 impl Fence {
     /// Checks a carried append against the applied homes. Makes it expect that they stay so until it is sequenced.
-    pub(in crate::gateway) fn raise(region: &Region, append: &mut Append) -> Result<Self, Refusal> {
+    pub(in crate::gateway) fn raise(
+        region: &Region,
+        append: &mut Append,
+        has_home: bool,
+    ) -> Result<Self, Refusal> {
         let Submission { request, expectations, condition, .. } = &append.submission;
         // Without a producer or an id, no region recognises a retry.
         if request.producer.is_none() && request.events.iter().all(|event| event.id.is_none()) {
@@ -34,7 +38,8 @@ impl Fence {
         let mut streams = BTreeSet::new();
         for (name, declared) in categories.into_iter().flat_map(|it| region.homes().concerning(it))
         {
-            if !append.seen.covers_dot(&declared.by) {
+            // The sender may have learned of an end between its choice of the home and the sending.
+            if !has_home || !append.seen.covers_dot(&declared.by) {
                 return Err(has_changed());
             }
             let is_new = !declared.ended && declared.home.epoch == declared.since;
