@@ -121,12 +121,16 @@ pub(super) struct Watch {
     inlet: Arc<Inlet>,
     region: RegionName,
     others: Vec<RegionName>,
+    /// True if a region is invited, and not a member yet.
+    has_guests: bool,
     drift_max: Duration,
     guard: ClockGuard,
     pace: Pace,
     leads: bool,
     /// True once this process has listened to the other regions, or has followed a leader that had.
     listened: bool,
+    /// True once this process has judged its clock as a leader.
+    has_judged: bool,
     /// True if the leader before this one said that the log is whole.
     told_whole: bool,
     /// Start of listening. This and all other times here are read from the monotonic clock.
@@ -154,11 +158,13 @@ impl Watch {
             inlet,
             region,
             others,
+            has_guests: false,
             drift_max,
             guard,
             pace: Pace::default(),
             leads: false,
             listened,
+            has_judged: false,
             told_whole: false,
             listening_since: None,
             said: None,
@@ -168,7 +174,8 @@ impl Watch {
     }
 
     /// Sets the regions that there are now. The configuration may not name those that have joined.
-    pub(super) fn set_regions(&mut self, regions: &[RegionName]) {
+    pub(super) fn set_regions(&mut self, regions: &[RegionName], has_guests: bool) {
+        self.has_guests = has_guests;
         let was_alone = self.others.is_empty();
         self.others = regions.iter().filter(|other| **other != self.region).cloned().collect();
         self.guard.set_alone(self.others.is_empty());
@@ -221,6 +228,7 @@ impl Watch {
         if self.listens(now, last) {
             return (Fitness::Waits, time_ms);
         }
+        self.has_judged = true;
         match checked {
             Ok(()) => {
                 self.say(self.ahead(now, last));
@@ -258,7 +266,10 @@ impl Watch {
         let hears_none =
             self.inlet.with_times(now.monotonic, |times| times.regions().next().is_none());
         let patience = if hears_none && leapt { LISTEN_AFTER_LEAP } else { LISTEN };
-        self.listened = unheard.is_empty() || now.monotonic.saturating_sub(since) >= patience;
+        // A guest holds back stamps from the future too, and could not join until their time.
+        let awaits_guest = hears_none && leapt && self.has_guests && !self.has_judged;
+        self.listened = (unheard.is_empty() && !awaits_guest)
+            || now.monotonic.saturating_sub(since) >= patience;
         if self.listened && !unheard.is_empty() {
             tracing::info!(region = %self.region, ?unheard, "continuing without an answer of some regions");
             self.inlet.set_unheard(unheard);

@@ -102,6 +102,31 @@ fn a_fresh_process_writes_once_all_regions_have_answered_or_after_a_moment() {
 }
 
 #[test]
+fn the_only_member_asks_a_guest_for_the_time_if_its_clock_has_leapt() {
+    let last = Stamp::from_unix_ms(BEGAN_MS + 1);
+    let started = |off_ms: i64, has_guests: bool| {
+        let mut case = Case::started(off_ms);
+        case.watch.set_regions(&[name("asia")], has_guests);
+        (case.fitness_with(last), case)
+    };
+    assert_eq!(started(HOUR, false).0, Fitness::Fit);
+    assert_eq!(started(0, true).0, Fitness::Fit);
+
+    let (fitness, mut heard) = started(HOUR, true);
+    assert_eq!(fitness, Fitness::Waits);
+    heard.hears("us");
+    assert!(matches!(heard.fitness_with(last), Fitness::Doubted(_)));
+
+    let (_, mut silent) = started(HOUR, true);
+    silent.pass(LISTEN_AFTER_LEAP);
+    assert_eq!(silent.fitness_with(last), Fitness::Fit);
+    silent.watch.end();
+    silent.watch.begin(false);
+    silent.watch.set_regions(&[name("asia")], true);
+    assert_eq!(silent.fitness_with(last), Fitness::Fit, "a process waits only once");
+}
+
+#[test]
 fn a_node_that_followed_a_leader_that_had_listened_writes_at_once_if_their_clocks_agree() {
     let ends = |told_whole: bool, off_ms: i64| {
         let mut case = Case::started(off_ms);

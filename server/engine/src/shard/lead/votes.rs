@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::atlas::members::Decided;
+use anabranch_core::atlas::members::{Decided, Status};
 use anabranch_core::order::Finality;
 use anabranch_core::region::Region;
 use tokio::time::Instant;
@@ -85,7 +85,8 @@ impl Reign {
             if seen == self.changes {
                 return;
             }
-            lead.watch.set_regions(region.regions());
+            let has_guests = region.membership().statuses().any(|(_, it)| it == Status::Guest);
+            lead.watch.set_regions(region.regions(), has_guests);
             for Decided { what, by, alone, .. } in &decided[seen.unwrap_or(decided.len())..] {
                 let by = &by.origin.region;
                 tracing::info!(region = %lead.region, %by, alone, why = what.why(), "the regions have decided: {what}");
