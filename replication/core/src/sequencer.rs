@@ -50,7 +50,7 @@ use recent::Recent;
 use terms::Terms;
 
 /// Longest time that a message is assumed to take. A retry can be older than it says by this much.
-const UNDER_WAY: Duration = Duration::from_secs(4);
+pub const UNDER_WAY: Duration = Duration::from_secs(4);
 
 /// Number of a command of one sequencer, from 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -7,9 +7,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use anabranch_core::Stamp;
+use anabranch_core::sequencer::UNDER_WAY;
 
-/// Time by which a retry may be older than it says. The sequencer allows at least as much.
-const UNDER_WAY: Duration = Duration::from_secs(4);
 /// Shortest time between two samples.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 /// Largest number of samples. The oldest one stands for all earlier times.
