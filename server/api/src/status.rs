@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anabranch_base::utc::utc;
 use anabranch_core::atlas::members::Status as Part;
+use anabranch_core::import::Held;
 use anabranch_core::order::Mark;
 use anabranch_core::region::{BUCKETS, Listing, Region, Select, bucket_of};
 use anabranch_core::{Digest, Dot, Origin, ReadOrder, RegionName, Seq};
@@ -105,11 +106,17 @@ impl Api {
         let heard = shard.heard();
         let links = self.gateway.gossip().map(|gossip| gossip.links(shard.id()));
         let links = links.unwrap_or_default();
-        let held: BTreeMap<Origin, String> = shard.held().into_iter().collect();
+        let forks = shard.forks();
+        let mut held: BTreeMap<Origin, String> = shard.held().into_iter().collect();
+        for (origin, why) in shard.holds() {
+            // The remedy for a rollback is a rebuild, which a fork forbids.
+            if matches!(why, Held::Forgetful { .. }) && forks.iter().any(|it| it.origin == origin) {
+                held.insert(origin, String::new());
+            }
+        }
         let mut statuses = shard.state().region(|region| regions(region, &heard, &held));
         let waited_for = shard.state().waited_for();
         let own = self.gateway.identity().region().as_str();
-        let forks = shard.forks();
         for status in &mut statuses {
             let is_named = |region: &RegionName| region.as_str() == status.region;
             if status.region == own {

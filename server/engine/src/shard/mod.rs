@@ -44,6 +44,7 @@ pub mod snapshot;
 mod spread;
 pub mod state;
 mod tally;
+mod terms;
 mod throttle;
 mod trusted_clock;
 mod upkeep;
@@ -233,10 +234,15 @@ impl Shard {
                 && !region.is_restoring()
                 && region.membership().was_admitted(name)
         });
-        self.inner.inlet.trouble().or_else(|| is_new.then(|| format!(
-            "this region was rolled back or rebuilt, and accepts no appends yet; run `anabranch regions rebuild \
-             {name}` in another region (docs/runbooks/region-set-back.md)"
-        )))
+        let waits = "this region was rolled back or rebuilt, and accepts no appends yet";
+        match self.inner.inlet.trouble() {
+            // A fork forbids the rebuild, and has a remedy of its own.
+            None if is_new && !self.forks().is_empty() => Some(waits.to_owned()),
+            None if is_new => Some(format!(
+                "{waits}; run `anabranch regions rebuild {name}` in another region (docs/runbooks/region-set-back.md)"
+            )),
+            trouble => trouble,
+        }
     }
     /// Returns the newest digest of every other region. On the leader, it may be newer than the one in the
     /// log; on other nodes it is the one in the log.
