@@ -6,7 +6,7 @@ mod scope;
 mod stamps;
 
 pub use scope::Scope;
-pub use stamps::LastStamp;
+pub use stamps::{LastStamp, TermStart};
 
 use std::fmt;
 use std::hash::{Hash, Hasher};

@@ -228,6 +228,7 @@ fn check(body: &[u8]) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::context::TermStart;
     use crate::id::{Incarnation, Origin, RegionName, ShardId};
 
     fn cut(seqs: &[(&str, u64)]) -> Context {
@@ -310,7 +311,7 @@ mod tests {
     fn a_cursor_keeps_its_stamps_and_earlier_releases_read_past_them() {
         let stamp = |region, seq, stamp| {
             let origin = cut(&[(region, 1)]).iter().next().unwrap().0.clone();
-            LastStamp { origin, seq: Seq(seq), stamp: crate::Stamp(stamp) }
+            LastStamp { origin, seq: Seq(seq), stamp: crate::Stamp(stamp), term_starts: Vec::new() }
         };
         let stamps_of = |cursor: &Cursor| {
             Vec::from_iter(Cursor::decode(cursor.encode()).unwrap().context.last_stamps())
@@ -338,6 +339,34 @@ mod tests {
         let later = end.moved_to(cut(&[("eu", 20)])).with_stamps([stamp("eu", 20, 90)]);
         let joined = stamps_of(&end.join(&later).unwrap());
         assert_eq!(joined, [stamp("eu", 9, 70), asia, stamp("eu", 20, 90)]);
+    }
+
+    #[test]
+    fn a_cursor_keeps_the_starts_of_the_terms_that_it_has_reached() {
+        let passed = cut(&[("eu", 9), ("us", 4)]);
+        let origins = Vec::from_iter(passed.iter().map(|(origin, _)| origin.clone()));
+        let stamp = |nth: usize, starts: &[u64]| {
+            let start = |seq: &u64| TermStart { seq: Seq(*seq), stamp: crate::Stamp(seq + 50) };
+            let term_starts = starts.iter().map(start).collect();
+            let origin = origins[nth].clone();
+            LastStamp { origin, seq: Seq(12), stamp: crate::Stamp(70), term_starts }
+        };
+        let starts_of = |cursor: &Cursor| -> Vec<Vec<TermStart>> {
+            let cursor = Cursor::decode(cursor.encode()).unwrap();
+            cursor.context.last_stamps().map(|last| last.term_starts).collect()
+        };
+        let starts = |seqs: &[u64]| stamp(0, seqs).term_starts;
+        let noted = Cursor { order: ReadOrder::Regional, context: passed.clone() }
+            .with_stamps([stamp(0, &[2, 6, 11]), stamp(1, &[3])]);
+        let bytes = crate::recorded::recorded("cursor-with-terms", &noted.encode());
+        assert_eq!(Context::decode(&mut Reader::new(bytes.slice(2..))), Ok(passed));
+        let end = Cursor::decode(bytes).unwrap();
+        assert_eq!(starts_of(&end), [starts(&[2, 6]), starts(&[3])]);
+
+        let eu = |seq| Dot { origin: origins[0].clone(), seq: Seq(seq) };
+        let mut rest = end.without(&WriteLost { first: eu(6), last: Seq(9) });
+        rest.give(&eu(7), Seq(7));
+        assert_eq!(starts_of(&rest), [starts(&[2]), starts(&[3])], "another branch follows");
     }
 
     #[test]

@@ -54,6 +54,9 @@ pub trait Machine: Send + 'static {
     /// Notes that a snapshot of another node has replaced the state.
     fn on_installed(&mut self) {}
 
+    /// Notes that the next commands come from a newly elected leader.
+    fn on_new_term(&mut self) {}
+
     /// Applies a command that carries a part of another region's snapshot. That may wait for the disk.
     ///
     /// # Errors
@@ -264,6 +267,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     responder.send(outcome);
                 }
                 continue;
+            }
+            if matches!(entry.payload, Payload::Blank) {
+                self.apply_batch(&mut batch)?;
+                self.machine.get_mut().on_new_term();
             }
             batch.push(entry, responder);
             if batch.is_full() {

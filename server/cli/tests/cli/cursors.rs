@@ -1,5 +1,6 @@
 //! Cursors that come back with another target or filter, or after a rollback.
 
+use std::fs;
 use std::time::Duration;
 
 use anabranch_client::{Cursor, Filter, From, Read, ReadError, event};
@@ -7,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::backup::{roll_back, save_disk};
 use crate::groups::client;
-use crate::lifecycle::{at, refused};
+use crate::lifecycle::{at, refused, try_at};
 use crate::region::{Region, eventually, one_region, two_regions};
 use crate::{anabranch, run, text};
 
@@ -146,7 +147,7 @@ async fn replaced_unheard(is_replicated: bool) -> (TempDir, [Region; 2], Cursor)
 
 /// Checks that the region neither continues the cursor, nor calls its events lost.
 async fn is_only_missing(region: &Region, given: &Cursor) {
-    let client = client("eu", region);
+    let client = client("any", region);
     let read = client.read_category("a").from(From::Cursor(given.clone()));
     let refusal = read.timeout(Duration::from_secs(3)).collect().await;
     assert!(matches!(refusal, Err(ReadError::NotCaughtUp { .. })), "{refusal:?}");
@@ -177,4 +178,92 @@ async fn replaced_events_are_lost_once_all_regions_have_answered() {
         let Err(ReadError::WriteLost(lost)) = refusal else { panic!("{name}: {refusal:?}") };
         assert_eq!(client.give_up().cursor(&given).send().await.unwrap().lost, [lost]);
     }
+}
+
+async fn kinds_after(read: Read, cursor: &Cursor) -> Result<Vec<String>, ReadError> {
+    let events = read.from(From::Cursor(cursor.clone())).collect().await?;
+    Ok(events.iter().map(|one| one.kind.to_string()).collect())
+}
+
+#[tokio::test]
+async fn a_cursor_of_a_forked_region_skips_no_event_of_the_kept_branch() {
+    let (_dir, [mut eu, mut us], _) = replaced_unheard(true).await;
+    let equally_long = cursor_of(client("eu", &eu).read_category("a")).await;
+    eu.stop();
+    eu.start();
+    at(&eu, "append b-1 Later");
+    at(&eu, "append a-1 Later");
+    let forked = client("eu", &eu);
+    let longer = cursor_of(forked.read_category("a")).await;
+    let only_given = Filter::new().types(vec!["Given"]);
+    let passed = cursor_of(forked.read_category("a").filter(only_given.clone())).await;
+    eu.stop();
+
+    us.start();
+    let kept = client("us", &us);
+    let read = kept.read_category("a").filter(only_given);
+    assert_eq!(kinds_after(read, &passed).await.unwrap(), ["Given"]);
+    is_only_missing(&us, &equally_long).await;
+    eventually("eu is removed", || try_at(&us, "regions remove eu --accept-loss test").is_ok());
+    // Each start appends an event too.
+    for (cursor, events) in [(equally_long, 2), (longer, 5)] {
+        let refusal = kinds_after(kept.read_category("a"), &cursor).await;
+        let Err(ReadError::WriteLost(lost)) = refusal else { panic!("{refusal:?}") };
+        assert_eq!(lost.last.0 + 1 - lost.first.seq.0, events);
+        let rest = kept.give_up().cursor(&cursor).send().await.unwrap();
+        assert_eq!(rest.lost, [lost]);
+        let kinds = kinds_after(kept.read_category("a"), &rest.cursor.unwrap()).await;
+        assert_eq!(kinds.unwrap(), ["Given"]);
+    }
+}
+
+#[tokio::test]
+async fn a_forked_region_that_has_begun_a_new_incarnation_still_marks_its_cursors() {
+    let (_dir, [mut eu, mut us]) = two_regions();
+    eu.stop();
+    save_disk(&eu);
+    eu.start();
+    (0..3).for_each(|_| drop(at(&eu, "append a-1 Kept --regions 2 --within 60")));
+    us.stop();
+    roll_back(&mut eu);
+    eu.start();
+    at(&eu, "append a-1 New");
+    us.start();
+    eventually("eu is renewed", || {
+        text(&run(["status", "-e", &eu.endpoint]).stdout).contains("rolled back or rebuilt")
+    });
+    let cursor = cursor_of(client("eu", &eu).read_category("a")).await;
+    is_only_missing(&us, &cursor).await;
+    for region in [&eu, &us] {
+        eventually("the status advises only the join", || {
+            let status = text(&run(["status", "-e", &region.endpoint]).stdout);
+            status.contains("join the two branches") && !status.contains("rebuild ")
+        });
+    }
+}
+
+#[tokio::test]
+async fn a_cursor_of_the_older_disks_skips_no_event_of_the_newer_ones() {
+    let (_dir, mut eu) = one_region();
+    at(&eu, "append a-1 Kept");
+    eu.stop();
+    save_disk(&eu);
+    eu.start();
+    at(&eu, "append a-1 Newer");
+    eu.stop();
+    let [copy, newer] = ["copy", "newer"].map(|name| eu.data().with_extension(name));
+    fs::rename(eu.data(), &newer).unwrap();
+    fs::rename(&copy, eu.data()).unwrap();
+    eu.start();
+    at(&eu, "append a-1 Older");
+    let cursor = cursor_of(client("eu", &eu).read_category("a")).await;
+    fs::rename(newer, copy).unwrap();
+    roll_back(&mut eu);
+    eu.start();
+
+    let client = client("eu", &eu);
+    let refusal = kinds_after(client.read_category("a"), &cursor).await;
+    assert!(matches!(refusal, Err(ReadError::WriteLost(_))), "{refusal:?}");
+    let rest = client.give_up().cursor(&cursor).send().await.unwrap().cursor.unwrap();
+    assert_eq!(kinds_after(client.read_category("a"), &rest).await.unwrap(), ["Newer"]);
 }

@@ -7,7 +7,7 @@ use anabranch_base::env::blocking;
 use anabranch_core::refusal::WriteLost;
 use anabranch_core::{Context, Cursor, Origin, Refusal, RegionName};
 use anabranch_log::store::StoreError;
-use anabranch_views::read::{is_surely_intact, last_stamp, replaced};
+use anabranch_views::read::{is_surely_intact, last_stamps, replaced};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ const COMPARISON: Way = Way { within: Duration::from_secs(2), may_pass_on: true,
 /// Returns a cursor of these shards as it is sent to a caller. A reader does this for its own cursors.
 pub fn stamped<'a>(cursor: Cursor, shards: impl IntoIterator<Item = &'a Shard>) -> Cursor {
     let order = cursor.order;
-    cursor.with_stamps(shards.into_iter().filter_map(|shard| last_stamp(&**shard.state(), order)))
+    cursor.with_stamps(shards.into_iter().flat_map(|shard| last_stamps(&**shard.state(), order)))
 }
 
 /// Returns the events of a cursor in whose place a shard holds others.

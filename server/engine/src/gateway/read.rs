@@ -67,8 +67,6 @@ impl Gateway {
         let state = Arc::clone(self.shards().first().state());
         // Runs are stored bytes, which may be encrypted.
         spec.runs &= state.keys().is_none();
-        let session = spec.session;
-        spec.session = seen_in_all(&session, &shards)?;
         if let read::From::Cursor(cursor) = &mut spec.from {
             for shard in &shards {
                 self.resume(shard, cursor).await?;
@@ -78,6 +76,9 @@ impl Gateway {
             shards.iter().for_each(|shard| passed.merge(&cursor.context.of_shard(shard.id())));
             *cursor = cursor.moved_to(passed).with_given(given.clone(), given);
         }
+        // The cursor comes first, because only it can name all events that were lost in a fork.
+        let session = spec.session;
+        spec.session = seen_in_all(&session, &shards)?;
         let states: Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
         let reader = Reader::open(states, spec, self.settings().reading.clone()).await?;
         let reader = reader.having_seen(&session).on_account(Arc::clone(&pass.account));

@@ -4,6 +4,7 @@ mod bases;
 mod heads;
 mod lacking;
 mod missing;
+mod terms;
 
 use std::error::Error;
 use std::ops::Range;
@@ -27,6 +28,7 @@ use parking_lot::Mutex;
 use super::adopt::Adoption;
 use super::order::{decode_marks, encode_marks};
 use super::state::ShardState;
+use super::terms::TermStarts;
 use super::{Base, ShardConfig, ShardParts};
 pub(super) use bases::{Pinned, forget_derived, renew_states};
 use heads::Heads;
@@ -123,6 +125,10 @@ impl Machine for RegionMachine {
         self.after(0, 0, Sealing::NotDue);
     }
 
+    fn on_new_term(&mut self) {
+        self.state.terms().begin_term();
+    }
+
     fn apply(
         &mut self,
         commands: Vec<(u64, Bytes)>,
@@ -170,6 +176,7 @@ pub(super) struct Checkpointer {
     begins_at: AtomicU64,
     /// Bytes of the commands since the last checkpoint or base, with those counted for look-ups.
     unsaved_bytes: AtomicUsize,
+    saved_terms: Mutex<TermStarts>,
 }
 
 impl Checkpointer {
@@ -197,11 +204,13 @@ impl Checkpointer {
             writing: AtomicBool::new(false),
             bytes: AtomicUsize::new(0),
             entry: AtomicU64::new(0),
+            saved_terms: Mutex::default(),
         };
         if let Err(error) = this.load_lacking(applied) {
             tracing::warn!(%error, "the status shows a missing key only once a reader needs it");
         }
         this.load_missing(applied);
+        this.load_terms();
         this
     }
 
@@ -261,6 +270,7 @@ impl Checkpointer {
 
     fn put(&self, at: u64, parts: &[Bytes]) {
         self.put_missing(at);
+        self.put_terms(at);
         match self
             .put_lacking(at, false)
             .and_then(|()| self.parts.checkpoints.put(&self.name, at, parts))

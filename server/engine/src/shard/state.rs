@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::keys::{Keys, Lacking};
+use anabranch_core::context::TermStart;
 use anabranch_core::order::{Finality, Mark, blocked_by};
 use anabranch_core::planted::Bug;
 use anabranch_core::region::Outcome;
 use anabranch_core::region::Region;
-use anabranch_core::{Command, Context, RegionName, planted, subject};
+use anabranch_core::{Command, Context, Origin, RegionName, planted, subject};
 use anabranch_log::derived::heads::{HeadCounts, HeadFiles};
 use anabranch_log::store::{Sealing, Store};
 use anabranch_views::read::{Listeners, View};
@@ -21,6 +22,7 @@ use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
 use super::payloads::{Incomplete, Missing};
 use super::siblings::Siblings;
 use super::tally::Tally;
+use super::terms::TermStarts;
 use super::{Base, Integrity};
 
 /// State of the scheduled backups, as this node knows it. The default stands for no schedule.
@@ -63,6 +65,8 @@ pub struct ShardState {
     lacking: Arc<Lacking>,
     /// `None` if the log could not be searched. The region must not be locked after this.
     missing_payloads: Mutex<Option<Missing>>,
+    /// The region must not be locked after this.
+    terms: Mutex<TermStarts>,
     /// Reason why the last try to use the archive has failed, if it has.
     archive_problem: Mutex<Option<String>>,
     backup: Mutex<BackupStatus>,
@@ -93,6 +97,7 @@ impl ShardState {
             keys: None,
             lacking: Arc::default(),
             missing_payloads: Mutex::new(Some(Missing::default())),
+            terms: Mutex::default(),
             archive_problem: Mutex::default(),
             backup: Mutex::default(),
             integrity: Mutex::new(Integrity { scrubbed: Instant::now(), damage: None }),
@@ -218,6 +223,9 @@ impl ShardState {
     }
     pub(super) fn missing_payloads(&self) -> MutexGuard<'_, Option<Missing>> {
         self.missing_payloads.lock()
+    }
+    pub(super) fn terms(&self) -> MutexGuard<'_, TermStarts> {
+        self.terms.lock()
     }
     /// Returns the categories in which this holder lacks payloads. `None` if that is not known.
     pub fn incomplete(&self) -> Option<Incomplete> {
@@ -351,6 +359,10 @@ impl ShardState {
                     {
                         missing.note(command, &own.region);
                     }
+                    if let Command::Local { placed, .. } = &**command {
+                        let held_by_all = || region.known_to_all().seq(placed.bundle.origin());
+                        self.terms().note(&placed.bundle, held_by_all);
+                    }
                     if self.store.applied(*entry, command) == Sealing::Due {
                         sealing = Sealing::Due;
                     }
@@ -422,6 +434,12 @@ impl View for ShardState {
     }
     fn keys(&self) -> Option<&Arc<Keys>> {
         Self::keys(self)
+    }
+    fn last_writer(&self) -> Option<Origin> {
+        self.terms().origin().cloned()
+    }
+    fn term_starts(&self, origin: &Origin) -> Vec<TermStart> {
+        self.terms().of(origin)
     }
     fn waited_for(&self) -> Vec<RegionName> {
         self.region(|region| blocked_by(region, self.siblings.newest()))

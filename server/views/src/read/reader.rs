@@ -16,7 +16,7 @@ use super::given::Given;
 use super::life::Life;
 use super::listen::Listening;
 use super::open::{open, open_regional, selection};
-use super::rollback::{last_stamp, recheck};
+use super::rollback::{last_stamps, recheck};
 use super::sleep::{Passed, passed, sleep};
 use super::span::Span;
 use super::spec::{Direction, From, Spec, Target, Tuning};
@@ -364,7 +364,7 @@ impl<V: View> Reader<V> {
         }
         let before = if content.events() > 0 { &given.before } else { &given.cursor };
         let cursor = covered.map(|context| {
-            let stamps = self.span.iter().filter_map(|view| last_stamp(view, self.spec.order));
+            let stamps = self.span.iter().flat_map(|view| last_stamps(view, self.spec.order));
             let stamps = stamps.chain(self.unchecked.clone());
             let cursor = Cursor { order: self.spec.order, context }.with_stamps(stamps);
             // A reader of everything moves through a batch faster without the note.

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anabranch_core::atlas::members::Change;
+use anabranch_core::context::TermStart;
 use anabranch_core::event::Event;
 use anabranch_core::order::{Finality, Mark};
 use anabranch_core::query::tag_key;
@@ -90,6 +91,7 @@ pub struct Site {
     pub disk: MemoryDisk,
     /// Number of times that a view has asked for the store.
     pub store_uses: AtomicU64,
+    pub term_starts: Mutex<Vec<TermStart>>,
     inner: Mutex<Inner>,
     marks: Mutex<Vec<Mark>>,
     final_cut: Mutex<Context>,
@@ -154,6 +156,7 @@ impl Site {
             state,
             disk: memory,
             store_uses: AtomicU64::new(0),
+            term_starts: Mutex::default(),
             inner: Mutex::new(inner),
             marks: Mutex::default(),
             final_cut: Mutex::default(),
@@ -348,6 +351,12 @@ impl View for Site {
     fn store(&self) -> &Store {
         self.store_uses.fetch_add(1, Ordering::Relaxed);
         self.state.store()
+    }
+    fn last_writer(&self) -> Option<Origin> {
+        None
+    }
+    fn term_starts(&self, _: &Origin) -> Vec<TermStart> {
+        self.term_starts.lock().clone()
     }
     fn applied(&self) -> watch::Receiver<u64> {
         self.state.applied.subscribe()

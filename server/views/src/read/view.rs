@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use anabranch_base::keys::Keys;
+use anabranch_core::context::TermStart;
 use anabranch_core::order::{Finality, Mark};
 use anabranch_core::region::Region;
-use anabranch_core::{Context, RegionName};
+use anabranch_core::{Context, Origin, RegionName};
 use anabranch_log::store::Store;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -25,6 +26,10 @@ pub trait View: Send + Sync + 'static {
     fn keys(&self) -> Option<&Arc<Keys>> {
         None
     }
+    /// Returns the origin of the last event that this region wrote, if it is known. After a renewal, that is the former one.
+    fn last_writer(&self) -> Option<Origin>;
+    /// Returns the events at which an origin may have forked, the oldest first. They are known only for the last writer.
+    fn term_starts(&self, origin: &Origin) -> Vec<TermStart>;
     /// Returns a watch that moves after every applied batch.
     fn applied(&self) -> watch::Receiver<Self::Applied>;
     /// Returns the end of the final part of the global order. The store holds every event before it.

@@ -10,7 +10,7 @@ use anabranch_log::derived::{Checkpoints, States};
 use anabranch_raft::Resume;
 use bytes::Bytes;
 
-use super::{Checkpointer, missing, name_of};
+use super::{Checkpointer, missing, name_of, terms};
 use crate::shard::invariants::{Violation, ensure, order_fits, store_equals};
 use crate::shard::payloads::Missing;
 use crate::shard::{Arrived, Base, ShardParts, upkeep};
@@ -78,6 +78,7 @@ impl Checkpointer {
             return Ok(None);
         }
         self.put_missing(base.entry);
+        self.put_terms(base.entry);
         self.bytes.store(base.region.len(), Ordering::Relaxed);
         let pin = self.heads.files.pin();
         Ok(Some((Pinned { entry: base.entry, pin }, base.encode_pinned(pin))))
@@ -119,6 +120,7 @@ impl Checkpointer {
         // Even a failed attempt ends the purge that is under way.
         self.state.tally().installs.fetch_add(1, Ordering::Relaxed);
         forget_derived(shard, &*self.parts.checkpoints)?;
+        self.keep_terms_of(arrived.region().origin());
         self.replace_lacking(arrived.base().entry).map_err(io::Error::other)?;
         let (base, mut region, pin) = arrived.keep();
         self.config.limit(&mut region);
@@ -135,6 +137,7 @@ impl Checkpointer {
             Ok(region)
         })?;
         self.put_missing(base.entry);
+        self.put_terms(base.entry);
         born.into_iter().for_each(|born| self.parts.identity.learn(shard, born));
         self.begins_at.store(base.entry, Ordering::Relaxed);
         *at = Some(Resume { index: base.entry, bytes: base.resume });
@@ -151,8 +154,13 @@ pub(in crate::shard) fn forget_derived(
     shard: ShardId,
     checkpoints: &dyn Checkpoints,
 ) -> io::Result<()> {
-    let names =
-        [name_of(shard), upkeep::name_of(shard), states_name(shard), missing::name_of(shard)];
+    let names = [
+        name_of(shard),
+        upkeep::name_of(shard),
+        states_name(shard),
+        missing::name_of(shard),
+        terms::name_of(shard),
+    ];
     names.iter().try_for_each(|name| checkpoints.forget(name)).map_err(io::Error::other)
 }
 
