@@ -24,6 +24,8 @@ use crate::shard::Shard;
 
 /// Time in which this node has to catch up with the leader of a shard.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
+/// Longest silence of that leader, while a connection is opened and after a ping.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Sources {
     pub owner: Owner,
@@ -120,7 +122,10 @@ impl Sources {
             None => shard.raft().read_index(CATCH_UP_WITHIN).await? + 1,
             Some((id, leader)) => {
                 let at = &leader.raft_address;
-                let endpoint = Endpoint::from_shared(format!("http://{at}"))?;
+                let endpoint = Endpoint::from_shared(format!("http://{at}"))?
+                    .connect_timeout(SILENCE_MAX)
+                    .http2_keep_alive_interval(SILENCE_MAX)
+                    .keep_alive_timeout(SILENCE_MAX);
                 let channel = dial_node(&endpoint, &self.net, at, Some(self.tls.clone()));
                 let request = BeginRequest { shard: shard.id().0.into(), confirmed: true };
                 let begun = BackupClient::new(channel).begin(request).await;
