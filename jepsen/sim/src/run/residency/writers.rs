@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
-use anabranch_client::{AppendError, Appended, NewEvent, Regions, event};
+use anabranch_client::{AppendError, Appended, Dot, NewEvent, Regions, event};
 use anabranch_core::event::category;
 use anabranch_core::subject::SUBJECT;
 use anabranch_history::checks::residency::marks::{self, Medium};
 use anabranch_history::checks::residency::{MARKED, NUMBER, Outcome, Sent};
+use anabranch_proto::{Message, v1};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 
@@ -63,7 +64,7 @@ impl Actor {
             let decider = self.connect(region);
             let outcome = match (prepared, self.random.random_range(0..6)) {
                 (Ok(ticket), 0..4) => match decider.commit(&ticket).await {
-                    Ok(()) => Outcome::Committed(region_name(self.home)),
+                    Ok(()) => Outcome::Committed(writer_of(&ticket)),
                     Err(_) => Outcome::Unknown,
                 },
                 (Ok(ticket), 4) => {
@@ -194,4 +195,10 @@ impl Actor {
     fn complain(&self, error: &AppendError) {
         self.custody().errors.push(format!("the {} is refused: {error}", self.name));
     }
+}
+
+/// Returns the region that writes a transaction. That is the home of its streams, if they have one.
+fn writer_of(ticket: &[u8]) -> String {
+    let prepare = v1::Dot::decode(ticket).ok().and_then(|dot| Dot::try_from(dot).ok());
+    prepare.expect("a ticket is the dot of its prepare").origin.region.to_string()
 }
