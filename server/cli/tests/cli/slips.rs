@@ -72,8 +72,9 @@ fn an_endpoint_of_another_region_is_refused_beside_an_inherited_configuration() 
 #[test]
 fn a_node_stops_when_its_data_folder_is_emptied() {
     let (_dir, mut node) = one_region();
-    fs::remove_dir_all(node.data()).unwrap();
-    fs::create_dir(node.data()).unwrap();
+    // The node may create a file meanwhile.
+    eventually("the folder is removed", || fs::remove_dir_all(node.data()).is_ok());
+    fs::create_dir_all(node.data()).unwrap();
     eventually("it stops", || node.ended().is_some_and(|code| code != 0));
 }
 
