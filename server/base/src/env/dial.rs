@@ -1,13 +1,27 @@
 //! gRPC connections over the network of a node, real or simulated.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anabranch_gossip::LiveTls;
 use hyper_util::rt::TokioIo;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint, Error, Uri};
 use tower::service_fn;
 
 use super::Net;
+
+/// Returns an endpoint whose calls fail if the connection dies without a reset. It sends a ping after `silence`, and
+/// waits as long for the answer.
+pub fn pinging_endpoint(
+    address: &str,
+    connect_within: Duration,
+    silence: Duration,
+) -> Result<Endpoint, Error> {
+    Ok(Endpoint::from_shared(format!("http://{address}"))?
+        .connect_timeout(connect_within)
+        .http2_keep_alive_interval(silence)
+        .keep_alive_timeout(silence))
+}
 
 /// Returns a channel to `address` that connects through `net` when it is first used.
 pub fn dial(endpoint: &Endpoint, net: &Arc<dyn Net>, address: &str) -> Channel {

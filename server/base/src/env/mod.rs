@@ -19,7 +19,7 @@ mod tls;
 
 pub use blocking::{Awaited, blocking, blocking_while_awaited, in_background};
 pub use clock::{Clock, SystemClock};
-pub use dial::{Dialled, dial, dial_api, dial_node};
+pub use dial::{Dialled, dial, dial_api, dial_node, pinging_endpoint};
 pub use ed25519::Ed25519;
 pub use files::{connections_max, forbid_core_dumps, raise_open_files};
 pub use memory::memory_granted;

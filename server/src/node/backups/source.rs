@@ -15,9 +15,8 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
-use tonic::transport::Endpoint;
 
-use crate::env::{Net, Storage, blocking, dial_node};
+use crate::env::{Net, Storage, blocking, dial_node, pinging_endpoint};
 use crate::keys::{FILE, Saved, SavedObject};
 use crate::node::{Environment, Node};
 use crate::shard::Shard;
@@ -122,10 +121,7 @@ impl Sources {
             None => shard.raft().read_index(CATCH_UP_WITHIN).await? + 1,
             Some((id, leader)) => {
                 let at = &leader.raft_address;
-                let endpoint = Endpoint::from_shared(format!("http://{at}"))?
-                    .connect_timeout(SILENCE_MAX)
-                    .http2_keep_alive_interval(SILENCE_MAX)
-                    .keep_alive_timeout(SILENCE_MAX);
+                let endpoint = pinging_endpoint(at, SILENCE_MAX, SILENCE_MAX)?;
                 let channel = dial_node(&endpoint, &self.net, at, Some(self.tls.clone()));
                 let request = BeginRequest { shard: shard.id().0.into(), confirmed: true };
                 let begun = BackupClient::new(channel).begin(request).await;

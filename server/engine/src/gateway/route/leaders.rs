@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::env::{Dialled, Net, dial_api};
+use anabranch_base::env::{Dialled, Net, dial_api, pinging_endpoint};
 use anabranch_core::Refusal;
 use anabranch_proto::convert::{cause, never_sent, refusal_status, sources};
 use anabranch_raft::{Leadership, Node};
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 use super::Repeat;
 use crate::gateway::{AppendError, Tls};
@@ -80,10 +80,7 @@ impl Leaders {
     }
 
     fn dial(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-            .connect_timeout(self.connect_within)
-            .http2_keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE);
+        let endpoint = pinging_endpoint(address, self.connect_within, KEEP_ALIVE)?;
         Ok(dial_api(&endpoint, &self.net, address, self.tls.clone()))
     }
 }
