@@ -112,6 +112,11 @@ def check_sessions(program, file):
     print("ok  large session tokens are combined in time")
 
 
+def check_retries(program: str, file: str) -> None:
+    check_output([program, HERE / file], timeout=SOON)
+    print("ok  the retry of a change says when it was first sent")
+
+
 def main(language, port):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with Cluster(int(port)) as cluster:
@@ -123,6 +128,7 @@ def main(language, port):
             check_slips(cluster, sys.executable, "slips.py")
             check_values(cluster, sys.executable, "values.py")
             check_sessions(sys.executable, "sessions.py")
+            check_retries(sys.executable, "retries.py")
             check_projections(cluster.endpoints["us"][0])
         else:
             check_cases(cluster, "node", "steps.mjs")
@@ -131,6 +137,7 @@ def main(language, port):
             check_slips(cluster, "node", "slips.mjs")
             check_values(cluster, "node", "values.mjs")
             check_sessions("node", "sessions.mjs")
+            check_retries("node", "retries.mjs")
 
 
 main(*sys.argv[1:])

@@ -23,9 +23,14 @@ impl Client {
             changes,
             session_token: self.session().to_send(),
             id: self.request_id(),
+            first_sent_ms_ago: 0,
         };
-        let ask = |channel| async { AccessClient::new(channel).change(request.clone()).await };
-        Ok(self.session().merge_answer(&self.ask(self.asking(false), ask).await?.session_token)?)
+        let ask = |channel, first_sent_ms_ago| async move {
+            let request = v1::ChangeAccessRequest { first_sent_ms_ago, ..request.clone() };
+            AccessClient::new(channel).change(request).await
+        };
+        let changed = self.ask_once(self.asking(false), ask).await?;
+        Ok(self.session().merge_answer(&changed.session_token)?)
     }
 
     /// Returns the settings of all users and roles. Each converts into a [`Change`].

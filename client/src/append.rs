@@ -532,8 +532,7 @@ impl Sending {
         if self.sent_before.is_none() && !self.retry.is_in_doubt() {
             return 0;
         }
-        let ago = self.sent_before.unwrap_or_default().saturating_add(self.started.elapsed());
-        u64::try_from(ago.as_millis()).unwrap_or(u64::MAX).saturating_add(1)
+        age_ms(self.sent_before.unwrap_or_default().saturating_add(self.started.elapsed()))
     }
 
     /// Returns a stream that tells the shard of the append. An append without events is never sent.
@@ -644,6 +643,11 @@ impl Sending {
 
 fn leader_in(metadata: &tonic::metadata::MetadataMap) -> &str {
     metadata.get(LEADER).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// Returns the `first_sent_ms_ago` of a retry. It is rounded up, because 0 means a first attempt.
+pub(crate) fn age_ms(ago: Duration) -> u64 {
+    u64::try_from(ago.as_millis()).unwrap_or(u64::MAX).saturating_add(1)
 }
 
 /// Returns the longest possible time between an earlier attempt and `now`, or `None` if there was no

@@ -1,7 +1,7 @@
 //! Choice of the node for a read, and requests about the cluster.
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anabranch_proto::convert::{status_of_all, whole_status};
@@ -11,6 +11,7 @@ use futures_util::FutureExt;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
+use crate::append::age_ms;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
 use crate::failure::ReadFailure;
@@ -234,6 +235,24 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         self.ask_nodes(asking, |node| ask(node.channel())).await
+    }
+
+    /// Does the same as [`ask`](Self::ask), for a change with an id. `ask` also gets the `first_sent_ms_ago` of its attempt.
+    pub(crate) async fn ask_once<T, F>(
+        &self,
+        asking: Asking,
+        ask: impl Fn(Channel, u64) -> F,
+    ) -> Result<T, ReadError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let first_sent = OnceLock::new();
+        self.ask(asking, |channel| {
+            let ago = first_sent.get().map(Instant::elapsed);
+            first_sent.get_or_init(Instant::now);
+            ask(channel, ago.map_or(0, age_ms))
+        })
+        .await
     }
 
     /// Does the same as [`ask`](Self::ask), for requests that may take a lane.

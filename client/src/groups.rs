@@ -219,10 +219,12 @@ impl Group {
             group: self.name.clone(),
             change: Some(change),
             session_token: client.session().to_send(),
+            first_sent_ms_ago: 0,
         };
         let changed = client
-            .ask(client.asking(true), |channel| async {
-                service(channel).change(request.clone()).await
+            .ask_once(client.asking(true), |channel, first_sent_ms_ago| async move {
+                let request = v1::ChangeGroupRequest { first_sent_ms_ago, ..request.clone() };
+                service(channel).change(request).await
             })
             .await?;
         Ok(client.session().merge_answer(&changed.session_token)?)

@@ -28,11 +28,14 @@ impl Client {
                 .collect(),
             id: self.request_id(),
             session_token: self.session().to_send(),
+            first_sent_ms_ago: 0,
         };
         // Another region would not recognise a retry.
         let prepared = self
-            .ask(self.asking(false), |channel| async {
-                TransactionsClient::new(channel).prepare(request.clone()).await
+            .ask_once(self.asking(false), |channel, first_sent_ms_ago| async move {
+                let request =
+                    v1::PrepareTransactionRequest { first_sent_ms_ago, ..request.clone() };
+                TransactionsClient::new(channel).prepare(request).await
             })
             .await?;
         self.session().merge_answer(&prepared.session_token)?;

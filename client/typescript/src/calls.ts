@@ -152,8 +152,13 @@ export class Calls {
     method: Method<R, A>, request: Request<R>, tokens: Buffer[], attempts: Attempts, metadata?: Metadata,
   ): Promise<A> {
     attempts.restart();
+    const firstSent = performance.now();
     for (;;) {
-      const message = { ...(request instanceof Function ? request() : request), sessionToken: Buffer.concat(tokens) };
+      const message = {
+        ...(request instanceof Function ? request() : request),
+        sessionToken: Buffer.concat(tokens),
+        firstSentMsAgo: attempts.inDoubt ? Math.ceil(performance.now() - firstSent) + 1 : 0,
+      };
       try {
         const answer = await attempts.send(method, message, this.attemptTimeoutMs, metadata);
         attempts.answered();

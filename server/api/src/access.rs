@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use anabranch_core::Request as Events;
 use anabranch_core::atlas::access::{self, Change, Holder, Rule, Setting, check_name};
-use anabranch_core::sequencer::Submission;
 use anabranch_engine::gateway::forward::passed_on;
 use anabranch_engine::gateway::route::Ask;
 use anabranch_engine::gateway::{Append, Failed, wire};
@@ -32,10 +30,11 @@ impl Access for Api {
     ) -> Result<Response<v1::ChangeAccessResponse>, Status> {
         let call = self.call_of(&request);
         call.pass.check(&Rule::ADMINISTER).map_err(refusal_status)?;
-        let v1::ChangeAccessRequest { changes, session_token, id } = request.into_inner();
+        let v1::ChangeAccessRequest { changes, session_token, id, first_sent_ms_ago } =
+            request.into_inner();
         let shard = self.gateway.shard_of_access();
         let seen = self.await_session(shard, session_token, 0).await?;
-        let mut id = wire::read_id(&id).map_err(Failed::from)?;
+        let attempt = wire::read_attempt(&id, first_sent_ms_ago).map_err(Failed::from)?;
         let mut events = Vec::new();
         for change in changes {
             let mut change = Change::try_from(change).map_err(Failed::from)?;
@@ -45,14 +44,9 @@ impl Access for Api {
                     *text = self.gateway.hash_password(password).await.map_err(Failed::from)?;
                 }
             }
-            events.push(anabranch_core::Event { id: id.take(), ..change.event() });
+            events.push(change.event());
         }
-        let submission = Submission {
-            request: Events { producer: None, events },
-            expectations: Vec::new(),
-            condition: None,
-            first_sent: None,
-        };
+        let submission = attempt.of(events);
         let session_token = match self
             .gateway
             .append(call, Append { seen: seen.clone(), ..submission.into() })

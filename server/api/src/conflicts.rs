@@ -222,6 +222,7 @@ impl Service for Api {
             }],
             regions: message.regions,
             regions_deadline_ms: message.regions_deadline_ms,
+            first_sent_ms_ago: message.first_sent_ms_ago,
             session_token: SessionToken { context: seen }.encode(),
             ..v1::AppendRequest::default()
         };

@@ -11,13 +11,10 @@ use anabranch_core::atlas::access::{Rule, of_group};
 use anabranch_core::event::category;
 use anabranch_core::groups::{self, Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, Why};
 use anabranch_core::region::Region;
-use anabranch_core::sequencer::Submission;
-use anabranch_core::{
-    Context, Cursor, Dot, Event, EventId, ReadOrder, Refusal, RegionName, SessionToken,
-};
+use anabranch_core::{Context, Cursor, Dot, Event, ReadOrder, Refusal, RegionName, SessionToken};
 use anabranch_engine::gateway::cursors::stamped;
 use anabranch_engine::gateway::validate::{at_most, check_group};
-use anabranch_engine::gateway::{Append, AppendError, Call, Failed, Pass, wire};
+use anabranch_engine::gateway::{Append, AppendError, Attempt, Call, Failed, Pass, wire};
 use anabranch_engine::shard::{Shard, group_place};
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1;
@@ -86,10 +83,11 @@ impl Groups for Api {
                 after: after.clone(),
             })),
         };
-        let mut created = self.write_record(first, call, name, None, seen.clone(), start).await;
+        let attempt = Attempt::default();
+        let mut created = self.write_record(first, call, name, attempt, seen.clone(), start).await;
         // Another region may have created the group meanwhile.
         if created.is_err() && first.state().region(|region| region.groups().named(name).is_ok()) {
-            created = self.write_record(first, call, name, None, seen, start).await;
+            created = self.write_record(first, call, name, attempt, seen, start).await;
         }
         self.copy_group(call, name, created?).await
     }
@@ -99,12 +97,13 @@ impl Groups for Api {
         request: Request<v1::ChangeGroupRequest>,
     ) -> Result<Response<v1::GroupChanged>, Status> {
         let call = &self.call_of(&request);
-        let v1::ChangeGroupRequest { group: name, change, session_token, id } = request.get_ref();
-        let id = wire::read_id(id).map_err(Failed::from)?;
+        let v1::ChangeGroupRequest { group: name, change, session_token, id, first_sent_ms_ago } =
+            request.get_ref();
+        let attempt = wire::read_attempt(id, *first_sent_ms_ago).map_err(Failed::from)?;
         check_group("group", name).map_err(Failed::from)?;
         let seen = self.await_session_in_all(session_token.clone()).await?;
         let shards = self.gateway.shards();
-        if let (Some(Asked::Delete(_)), Some(id)) = (change, id)
+        if let (Some(Asked::Delete(_)), Some(id)) = (change, attempt.id)
             && shards::is_deleted_by(shards.first(), name, id).await?
         {
             let session_token = token_of_group(shards.first(), name, seen).await;
@@ -146,7 +145,7 @@ impl Groups for Api {
         let first = shards.first();
         if matches!(asked, Asked::Reset(_) | Asked::Delete(_)) && concerned[0].id() == first.id() {
             let record = |region: &Region| record_for(region, name, asked.clone(), after);
-            let changed = self.write_record(first, call, name, id, seen, record).await?;
+            let changed = self.write_record(first, call, name, attempt, seen, record).await?;
             return self.copy_group(call, name, changed).await;
         }
         in_each(concerned, |shard| {
@@ -156,7 +155,7 @@ impl Groups for Api {
             {
                 events.retain(|dot| is_in(shard, dot));
             }
-            self.write_record(shard, call, name, id, seen.clone(), move |region| {
+            self.write_record(shard, call, name, attempt, seen.clone(), move |region| {
                 record_for(region, name, asked, Context::new())
             })
         })
@@ -366,7 +365,7 @@ impl Api {
         shard: &Shard,
         call: &Call,
         name: &str,
-        id: Option<EventId>,
+        attempt: Attempt,
         seen: Context,
         make: impl FnOnce(&Region) -> Result<Option<Record>, Status>,
     ) -> Result<v1::GroupChanged, Status> {
@@ -391,7 +390,7 @@ impl Api {
         }
         let append = Append {
             seen: held,
-            ..Submission::from(Event { id, metadata, ..record.event(name) }).into()
+            ..attempt.of(vec![Event { metadata, ..record.event(name) }]).into()
         };
         match self.gateway.append(call.clone().to(shard), append).await {
             Ok(appended) => {

@@ -8,6 +8,7 @@ mod homed;
 mod lanes;
 mod placeholders;
 mod queries;
+mod retries;
 mod rights;
 mod roaming;
 mod served;

@@ -67,7 +67,7 @@ pub(crate) async fn delete(mut call: Call) -> Answer {
         group: call.name.clone(),
         change: Some(Change::Delete(Delete {})),
         session_token: call.session_token.clone(),
-        id: Bytes::new(),
+        ..Default::default()
     };
     changed(call.ask("/anabranch.v1.Groups/Change", request.encode_to_vec()).await?)
 }

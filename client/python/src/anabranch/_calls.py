@@ -94,7 +94,10 @@ class Calls:
 
     async def _repeat(self, method: Method, request: Any, attempts: Attempts, **options: Any) -> Any:
         attempts.restart()
+        first_sent = time.monotonic()
         while True:
+            if attempts.in_doubt and hasattr(request, "first_sent_ms_ago"):
+                request.first_sent_ms_ago = int((time.monotonic() - first_sent) * 1000) + 1
             try:
                 answer = await attempts.send(method, request, self.attempt_timeout, **options)
                 attempts.answered()

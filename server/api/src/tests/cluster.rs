@@ -8,6 +8,7 @@ use std::time::Duration;
 use anabranch_base::env::{
     CHECKPOINTS, Listener, Net, OsSeeds, RealStorage, SystemClock, TokioNet,
 };
+use anabranch_core::region::REMEMBERED_BYTES;
 use anabranch_core::{NodeId, RegionName, ShardId};
 use anabranch_engine::gateway::{Gateway, Parts, Settings};
 use anabranch_engine::shard::{Shard, ShardConfig, ShardParts};
@@ -38,6 +39,7 @@ pub(super) struct Cluster {
     pub(super) apis: Vec<Api>,
     /// Senders that give each node its gossip, if a test wants it.
     pub(super) gossip: Vec<watch::Sender<Option<Gossip>>>,
+    remembered: usize,
     tasks: JoinSet<()>,
 }
 
@@ -61,6 +63,17 @@ impl Cluster {
         nodes: u64,
         settings: Settings,
     ) -> Self {
+        Self::start_remembering(name, regions, nodes, settings, REMEMBERED_BYTES).await
+    }
+
+    /// Does the same, with a deduplication window of `remembered` bytes.
+    pub(super) async fn start_remembering(
+        name: &str,
+        regions: &[&str],
+        nodes: u64,
+        settings: Settings,
+        remembered: usize,
+    ) -> Self {
         let mut members = BTreeMap::new();
         let mut listeners = Vec::new();
         for node in 1..=nodes {
@@ -76,6 +89,7 @@ impl Cluster {
             shards: Vec::new(),
             apis: Vec::new(),
             gossip: Vec::new(),
+            remembered,
             tasks: JoinSet::new(),
         };
         let regions: Vec<_> = regions.iter().map(|name| RegionName::new(name).unwrap()).collect();
@@ -124,7 +138,7 @@ impl Cluster {
             data_dir: Default::default(),
             nodes: Default::default(),
             memory: Default::default(),
-            remembered: anabranch_core::region::REMEMBERED_BYTES,
+            remembered: self.remembered,
             log: LogOptions::new([7; 16]),
         };
         let disk = Arc::new(MemoryDisk::new(identity.node().0));

@@ -28,6 +28,7 @@
 mod access;
 mod advertised;
 mod append;
+mod attempt;
 pub mod carry;
 mod condition;
 mod counted;
@@ -60,6 +61,7 @@ pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password
 pub use advertised::{Addresses, Advertised};
 pub use append::{Append, Appended, Call};
 pub use append::{in_some_shards, with_margin};
+pub use attempt::Attempt;
 pub use carry::{AnswerCall, Coordinate};
 pub use counted::{Counted, outcome_of};
 pub use failure::{AppendError, Doubt, Failed};

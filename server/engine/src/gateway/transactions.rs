@@ -12,13 +12,13 @@ use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED};
 use anabranch_core::refusal::{Invalid, Withheld};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::subject::SUBJECT;
-use anabranch_core::{Context, Dot, Event, EventId, Refusal, RegionName, Request, Stamp};
+use anabranch_core::{Context, Dot, Event, Refusal, RegionName, Request, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 use anabranch_views::read::revisions;
 use bytes::Bytes;
 
 use super::validate::{at_most, check, check_group};
-use super::{Append, AppendError, Appended, Call, Failed, Gateway, Pass, subjects, wire};
+use super::{Append, AppendError, Appended, Attempt, Call, Failed, Gateway, Pass, subjects, wire};
 use crate::shard::{Shard, ShardState};
 
 /// Time after which this node is likely to hold a decision that was just made.
@@ -30,8 +30,8 @@ pub struct Prepare {
     pub name: String,
     /// The events.
     pub events: Vec<Event>,
-    /// Id by which a retry is recognised.
-    pub id: Option<EventId>,
+    /// Marks by which a retry is recognised.
+    pub attempt: Attempt,
     /// Events that the caller has seen. This node must hold them.
     pub seen: Context,
 }
@@ -63,7 +63,7 @@ impl Gateway {
         &self,
         shard: &Shard,
         call: Call,
-        Prepare { name, events, id, seen }: Prepare,
+        Prepare { name, events, attempt, seen }: Prepare,
     ) -> Result<Appended, Failed> {
         if let Some(nth) =
             events.iter().position(|event| event.id.is_some() || event.is_of_the_store())
@@ -94,10 +94,8 @@ impl Gateway {
             .collect();
         let payload = wire::pack(events);
         at_most("events", "bytes", limits.payload_bytes, payload.len())?;
-        let submission = Submission {
-            expectations,
-            ..Event { id, metadata, ..Event::bare(stream, PREPARED, payload) }.into()
-        };
+        let prepare = Event { metadata, ..Event::bare(stream, PREPARED, payload) };
+        let submission = Submission { expectations, ..attempt.of(vec![prepare]) };
         self.append(call.checked(), Append { seen, ..submission.into() }).await
     }
 

@@ -23,7 +23,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
 
 use super::validate::{at_most, check_group};
-use super::{Append, AppendError, Appended, Doubt, Failed};
+use super::{Append, AppendError, Appended, Attempt, Doubt, Failed};
 
 /// Reads an append. Payloads are not copied.
 pub fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
@@ -77,10 +77,11 @@ pub fn read_events(events: Vec<v1::NewEvent>) -> Result<Vec<Event>, Invalid> {
     events.into_iter().enumerate().map(|(nth, event)| read_event(nth, event)).collect()
 }
 
-/// Reads the id by which a request is recognised if it is sent again. No bytes mean none.
-pub fn read_id(id: &[u8]) -> Result<Option<EventId>, Invalid> {
+/// Reads the fields by which a request is recognised if it is sent again. No bytes mean no id.
+pub fn read_attempt(id: &[u8], first_sent_ms_ago: u64) -> Result<Attempt, Invalid> {
     let wrong = |_| Invalid::new("id", "must have 16 bytes", 16, id.len() as u64);
-    (!id.is_empty()).then(|| id.try_into().map(EventId).map_err(wrong)).transpose()
+    let id = (!id.is_empty()).then(|| id.try_into().map(EventId).map_err(wrong)).transpose()?;
+    Ok(Attempt { id, first_sent: duration(first_sent_ms_ago) })
 }
 
 /// Writes the payload of a prepare. It is stored, so it has a form that the API keeps readable for good.

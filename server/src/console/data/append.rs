@@ -20,6 +20,9 @@ struct Form {
     /// Random id, so that a form that is sent again is appended once.
     #[serde(deserialize_with = "sent::hex")]
     id: Bytes,
+    /// Time since the form was first sent with this id, as in `AppendRequest`.
+    #[serde(default)]
+    first_sent_ms_ago: u64,
 }
 
 /// Says whether the form should be offered.
@@ -34,7 +37,7 @@ pub(super) async fn append(data: Data, body: Bytes) -> Answer {
         let message = "this console takes no appends; set console-appends = true".into();
         return Err(Failure { code: StatusCode::FORBIDDEN, message });
     }
-    let Form { stream, r#type, data: payload, id } = sent::read(&body)?;
+    let Form { stream, r#type, data: payload, id, first_sent_ms_ago } = sent::read(&body)?;
     if stream.starts_with('$') || r#type.starts_with('$') {
         return Err(Failure::bad(
             "names that begin with $ belong to the store; use its commands".into(),
@@ -47,7 +50,8 @@ pub(super) async fn append(data: Data, body: Bytes) -> Answer {
     }
     let events =
         vec![NewEvent { stream, r#type, id, payload: payload.into(), ..Default::default() }];
-    let appended = data.events().append(AppendRequest { events, ..Default::default() }).await?;
+    let request = AppendRequest { events, first_sent_ms_ago, ..Default::default() };
+    let appended = data.events().append(request).await?;
     Ok(Json(
         json!({ "revision": appended.get_ref().revisions.first().map(|one| one.last_revision) }),
     ))

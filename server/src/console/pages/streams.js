@@ -75,10 +75,12 @@ export function page({ draw, asked, go, overview }) {
     const fields = Object.fromEntries([...new FormData(form)].map(([name, text]) => [name, text.trim()]));
     // After an error the event may be there. So the same form keeps its id.
     const text = JSON.stringify(fields);
-    if (state.unsure?.text !== text) state.unsure = { text, id: randomId() };
+    const isRetry = state.unsure?.text === text;
+    if (!isRetry) state.unsure = { text, id: randomId(), firstSent: Date.now() };
+    const first_sent_ms_ago = isRetry ? Math.max(Date.now() - state.unsure.firstSent, 1) : 0;
     change({ isSending: true, outcome: null });
     try {
-      const { revision } = await send("append", fields, state.unsure.id);
+      const { revision } = await send("append", { ...fields, first_sent_ms_ago }, state.unsure.id);
       form.elements.type.value = form.elements.data.value = "";
       change({ isSending: false, unsure: null, outcome: { role: "status", text: `Appended as ${fields.stream}@${revision}.` } });
       load();
