@@ -51,6 +51,7 @@ const slips = [
 const missed = [];
 for (const slip of slips) await assert.rejects(async () => slip(), TypeError).catch(() => missed.push(String(slip)));
 assert.deepEqual(missed, []);
+await assert.rejects(client.retry(undefined), /only an append has a retry key/);
 
 await client.append(one, { expect: { "slip-1": "no_stream" }, done: undefined });
 for await (const each of client.read({ stream: undefined, category: "slip" })) {

@@ -110,6 +110,7 @@ class Slips(unittest.TestCase):
             lambda: next(client.follow(None)),
             lambda: client.aggregate("slip-1", select="total"),
             lambda: list(client.in_doubt(None)),
+            lambda: client.retry(None),
             lambda: client.create_group("slip", category=None),
             lambda: client.append([{"stream": "slip-1", "type": "Made", "data": {}}]),
             lambda: client.append([NewEvent("slip-1", "Made", None)]),  # type: ignore[arg-type]

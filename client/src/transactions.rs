@@ -76,6 +76,7 @@ impl Client {
     }
 
     /// Returns the transactions that are neither committed nor aborted, and whose names begin with `prefix`.
+    /// A name with `/` at its end matches only that name.
     pub async fn in_doubt(&self, prefix: &str) -> Result<Vec<v1::Transaction>, ReadError> {
         let mut request = v1::InDoubtRequest {
             prefix: prefix.to_owned(),

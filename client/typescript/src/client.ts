@@ -120,6 +120,7 @@ export class Client {
    * moves only if it had `expectElsewhere`.
    */
   async retry(key: RetryKey, options: { retryElsewhere?: boolean } = {}): Promise<Appended> {
+    if (!key) throw new TypeError("key is missing: only an append has a retry key; repeat any other call itself");
     check.retryOptions("options", options);
     const { regions, timeoutMs } = this.calls;
     const only = regions.all.find((each) => each.endpoints === key.endpoints);
@@ -161,7 +162,10 @@ export class Client {
     await this.decide(ticket, false);
   }
 
-  /** Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`. */
+  /**
+   * Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`.
+   * A name with `/` at its end matches only that name.
+   */
   async *inDoubt(prefix = ""): AsyncGenerator<Transaction, void> {
     // A prefix that is missing by mistake would list the transactions of other programs.
     if (arguments.length > 0) check.text("prefix", arguments[0]);

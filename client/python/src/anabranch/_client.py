@@ -182,6 +182,8 @@ class Client:
         It never writes twice, unless `retry_elsewhere` lets it move to another region. An append with a condition
         moves only if it had `expect_elsewhere`.
         """
+        if key is None:
+            raise TypeError("key is None: only an append has a retry key; repeat any other call itself")
         region = next((each for each in self._calls.regions.all if each.endpoints == key._endpoints), None)
         if not region:
             raise ValueError("the retry key belongs to other endpoints; another region could write twice")
@@ -232,7 +234,10 @@ class Client:
         await self._calls.decide(request)
 
     def in_doubt(self, prefix: str = "") -> Generator[transactions_pb2.Transaction, None, None]:
-        """Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`."""
+        """Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`.
+
+        A name with `/` at its end matches only that name.
+        """
         if prefix is None:
             raise TypeError("prefix is None; leave it out to list all transactions")
         request = transactions_pb2.InDoubtRequest(prefix=prefix)
