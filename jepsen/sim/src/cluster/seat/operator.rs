@@ -72,6 +72,10 @@ impl Seat {
         loop {
             let regions = wanted.borrow_and_update().clone();
             for (region, to) in &regions {
+                // The runbook says to remove a lost holder first, because the votes on a join wait for its payloads.
+                if matches!(to, Goal::Join(_)) && awaits_lost_holder(node, &regions) {
+                    continue;
+                }
                 self.change_region(node, region, to).await;
             }
             if regions.is_empty() {
@@ -142,4 +146,10 @@ impl Seat {
         let said = changed.map_or_else(|error| error.to_string(), str::to_owned);
         self.journal.note(format!("{} moves or ends the home of {homed}: {said}", self.at));
     }
+}
+
+/// Returns true if the node's imports wait for payloads of a region that the operator wants to force-remove.
+fn awaits_lost_holder(node: &Node, goals: &BTreeMap<RegionName, Goal>) -> bool {
+    let mut awaited = node.shards().values().flat_map(Shard::awaited_holders);
+    awaited.any(|holder| matches!(goals.get(&holder), Some(Goal::Seal(_))))
 }
