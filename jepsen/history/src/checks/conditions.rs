@@ -250,8 +250,9 @@ fn check_list(verdict: &mut Verdict, truth: &Truth<'_>, list: &Listed, due: &[(&
         verdict.check(is_true && truth.are_concurrent(append, by), || {
             format!("{by} does not breach the condition of {append}, as {name} says")
         });
-        verdict.check(firsts.insert((append, &by.origin), by.seq).is_none(), || {
-            format!("{name} has {append} twice against {}", by.origin)
+        let earlier = firsts.insert((append, &by.origin), by.seq);
+        verdict.check(earlier.is_none(), || {
+            format!("{name} has {append} twice against one origin: {earlier:?} and {by}")
         });
     }
     for &(append, by) in due {

@@ -101,6 +101,10 @@ impl Key {
     fn entry(self, append: Seq) -> Self {
         self.then(Step::Entry, append.0.into())
     }
+    fn breached(breach: &Breach) -> Self {
+        let Dot { origin, seq } = &breach.append.dot;
+        Self::of(origin).entry(*seq).then(Step::Breached, Self::of(&breach.by.dot.origin).0)
+    }
     fn seq<W: Walk>(self, walk: &mut W) -> Result<Seq, W::Error> {
         Ok(walk.note(self.0)?.map_or(Seq(0), |note| note.seq))
     }
@@ -121,6 +125,15 @@ pub struct Boundaries {
 }
 
 impl Boundaries {
+    /// Notes a breach that an earlier walk has found in the next bundle. The event that caused it may be compacted by now.
+    /// This walk would then miss it, and report a later event of the same origin.
+    ///
+    /// # Errors
+    /// Those of `walk`.
+    pub fn recall<W: Walk>(breach: &Breach, walk: &mut W) -> Result<(), W::Error> {
+        Key::breached(breach).set(breach.by.dot.seq, walk)
+    }
+
     /// Passes the next bundle, which has these requests. `before` is every event before it.
     ///
     /// # Errors
@@ -193,8 +206,7 @@ fn stored_condition(event: &EventRef<'_>) -> Option<StoredCondition> {
 
 /// Reports a breach, unless the same origin has breached the append already.
 fn report<W: Walk>(breach: Breach, walk: &mut W) -> Result<(), W::Error> {
-    let Dot { origin, seq } = &breach.append.dot;
-    let key = Key::of(origin).entry(*seq).then(Step::Breached, Key::of(&breach.by.dot.origin).0);
+    let key = Key::breached(&breach);
     if walk.note(key.0)?.is_some() {
         return Ok(());
     }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use anabranch_core::conflict::{Breach, Note, Party, Walk};
+use anabranch_core::conflict::{Boundaries, Breach, Note, Party, Walk};
 use anabranch_core::query::StoredCondition;
 use anabranch_core::{Bundle, Context, Dot, Origin, RequestRef, Seq};
 use anabranch_log::derived::states::{Change, StateError, States};
 use anabranch_log::store::{PlacedEvent, StoreError};
 
-use super::super::breaches::BreachRow;
+use super::super::Place;
+use super::super::breaches::{BreachRow, read};
 use super::{FLUSH_ROWS, Follower};
 use crate::follow::PassError;
 use crate::read::{Target, View, first_stored};
@@ -22,6 +23,9 @@ impl<V: View> Follower<V> {
         requests: &[RequestRef<'_>],
         before: &Context,
     ) -> Result<(), PassError> {
+        if before.events() < self.done.events() {
+            self.recall_breaches(bundle, before.events())?;
+        }
         let mut boundaries = std::mem::take(&mut self.boundaries);
         let mut walk = AtBundle { follower: self, positions: BTreeMap::new() };
         let fed = boundaries.feed(bundle, requests, before, &mut walk);
@@ -31,6 +35,20 @@ impl<V: View> Follower<V> {
             self.resume()?;
         }
         fed
+    }
+
+    /// Tells the walk the stored breaches of a bundle that it passes again. `start` is the position of the bundle.
+    fn recall_breaches(&mut self, bundle: &Bundle, start: u64) -> Result<(), PassError> {
+        let last = start + bundle.last().0 - bundle.first().0;
+        let mut after = Place::before(start);
+        while let Some(row) = read(&*self.states, &self.keys, None, after, 1)?.pop()
+            && row.place().position <= last
+        {
+            let mut walk = AtBundle { follower: self, positions: BTreeMap::new() };
+            Boundaries::recall(&row.breach, &mut walk)?;
+            after = row.place();
+        }
+        Ok(())
     }
 
     /// Moves the breaches from memory to disk.

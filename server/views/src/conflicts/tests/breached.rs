@@ -234,3 +234,27 @@ async fn a_breach_leaves_the_list_when_its_append_is_purged() {
         assert_eq!((list.len(), counted(&kept, order)), (20, 20));
     }
 }
+
+#[tokio::test]
+async fn an_origin_breaches_once_if_its_first_event_is_compacted_before_a_restart() {
+    let sites = sites();
+    let [here, there] = [&sites[0], &sites[1]];
+    let items = vec![Item { types: vec!["Added".into()], tags: Vec::new() }];
+    here.append(10, vec![vec![with_condition(event("cart-1", "Added", 1), items, Within::All)]]);
+    there.append(10, vec![vec![event("order-1", "Added", 1)]]);
+    let cuts = vec![(Scope::Category("order".into()), there.frontier())];
+    there.append(20, vec![vec![Record::Deleted { not_before: Stamp::ZERO, cuts }.event()]]);
+    here.import(there, usize::MAX);
+    let mut kept = Kept::new(here);
+    kept.follow();
+    kept.flush();
+    let first = breaches(&kept.all(ReadOrder::Regional).await);
+    assert_eq!(first.len(), 1);
+
+    here.purge_keeping(&here.frontier(), |_, _| true);
+    there.append(30, vec![vec![event("order-2", "Added", 1)]]);
+    here.import(there, usize::MAX);
+    let mut kept = kept.restart();
+    kept.follow();
+    assert_eq!(breaches(&kept.all(ReadOrder::Regional).await), first);
+}
