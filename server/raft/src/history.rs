@@ -42,7 +42,7 @@ const LEADER_WITHIN: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Witness {
     /// Vote of the node. No later leader has committed its entries.
-    vote: Vote,
+    pub(super) vote: Vote,
     committed: Option<LogId>,
     /// Last committed command. Raft's own entries can be equal in two histories.
     command: Anchor,
@@ -160,8 +160,10 @@ impl History {
         }
         let Some(committed) = theirs.committed else { return Ok(()) };
         let ours = committed_from(self.0.log.hard_state().committed).ok().flatten();
+        // Release 0.3.0 keeps its old vote when it fetches a snapshot at a start.
+        let latest = theirs.vote.leader_id.max(committed.leader_id);
         let must_hold = ours.is_some_and(|ours| ours.index >= committed.index)
-            || leading.is_some_and(|vote| vote.leader_id >= theirs.vote.leader_id);
+            || leading.is_some_and(|vote| vote.leader_id >= latest);
         // A log that has stopped no longer shows the entries that it failed to sync. That can happen during the comparison.
         if must_hold
             && self.contradicts(committed, theirs.command)
@@ -241,4 +243,24 @@ fn record(log: &Log, index: u64) -> Option<Record> {
         return None;
     }
     log.read(index..index + 1, 0).ok()?.pop()
+}
+
+#[cfg(test)]
+mod tests {
+    use anabranch_log::LogOptions;
+    use anabranch_log::disk::MemoryDisk;
+
+    use super::*;
+    use crate::types::LeaderId;
+
+    #[test]
+    fn a_deposed_leader_need_not_hold_the_entries_of_a_later_one() {
+        let disk = Arc::new(MemoryDisk::new(0));
+        let (log, ..) = Log::open(disk, "log".as_ref(), LogOptions::new([7; 16])).unwrap();
+        let history = History::new(log, watch::channel([1, 3].into()).1);
+        let committed = Some(LogId::new(LeaderId { term: 3, node_id: 5 }, 9));
+        let theirs = Witness { vote: Vote::new(2, 3), committed, command: Anchor::default() };
+        assert_eq!(history.compare(1, &theirs, Some(&Vote::new(2, 3))), Ok(()));
+        assert_eq!(history.compare(1, &theirs, Some(&Vote::new(4, 3))), Err(Diverged { from: 1 }));
+    }
 }

@@ -17,14 +17,18 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::{SnapshotFailed, SnapshotPart, SnapshotSink, Snapshots, Staged};
-use crate::encoding::{committed_from, put_maybe_log_id, resume_from, take_maybe_log_id};
-use crate::formats::region_and_format;
+use crate::commit_mark::outcome;
+use crate::encoding::{
+    committed_from, put_maybe_log_id, resume_from, take_maybe_log_id, vote_bytes, vote_from,
+};
+use crate::formats::{format_of, region_and_format};
 use crate::history::Witness;
 use crate::identity::Identity;
 use crate::link::{Dialer, Link};
 use crate::purge::last_entry;
 use crate::storage::log_id;
-use crate::types::LogId;
+use crate::terms;
+use crate::types::{LeaderId, LogId, Vote};
 
 /// Longest time that one end waits for the other to send or take a chunk.
 pub(super) const CHUNK_WITHIN: Duration = Duration::from_secs(15);
@@ -91,6 +95,9 @@ impl Fetcher {
 
     /// Fetches a snapshot that can replace all of `log`. So this node forgets no entry that may still be committed.
     ///
+    /// The log also gets the term of the other node. With an older vote, a deposed leader would count as the present one, and
+    /// its lack of the new entries as a divergence.
+    ///
     /// # Errors
     /// The node is not reached, is behind or holds another history; or the sink has failed.
     pub async fn fetch_instead_of(
@@ -101,11 +108,25 @@ impl Fetcher {
     ) -> Result<Staged, SnapshotFailed> {
         // The log may be the last copy of its history. No other history must replace it.
         self.identity.learn_recorded(self.shard);
+        self.compare(log, (node, address)).await?;
+        let committed = committed_from(log.hard_state().committed)?;
+        let least = last_entry(log).map(log_id).max(committed);
+        let staged = self.fetch(least, (node, address), sink).await?;
+        // The other node may have followed a later leader since the first comparison.
+        raise_vote(log, self.compare(log, (node, address)).await?.vote.leader_id).await?;
+        Ok(staged)
+    }
+
+    /// Lets a node compare its history with that of `log`. Returns its witness.
+    async fn compare(
+        &self,
+        log: &Log,
+        (node, address): (u64, &str),
+    ) -> Result<Witness, SnapshotFailed> {
         let witness = self.identity.frame(self.shard, node, Witness::of(log).encode());
         let mut client = Link::new(self.dialer.clone(), address.into(), CHUNK_WITHIN).client()?;
-        timeout(ANSWER_WITHIN, client.compare(witness)).await?.map_err(reason)?;
-        let committed = committed_from(log.hard_state().committed)?;
-        self.fetch(last_entry(log).map(log_id).max(committed), (node, address), sink).await
+        let answer = timeout(ANSWER_WITHIN, client.compare(witness)).await?.map_err(reason)?;
+        Ok(Witness::decode(answer.into_inner().body)?)
     }
 
     /// Fetches a snapshot that reaches entry `least`.
@@ -137,6 +158,20 @@ impl Fetcher {
     }
 }
 
+/// Makes the log refuse all leaders before `leader_id`, durably.
+async fn raise_vote(log: &Log, leader_id: LeaderId) -> Result<(), SnapshotFailed> {
+    let ours = vote_from(log.hard_state().vote)?.map(|vote| vote.leader_id);
+    terms::check(ours.map(|ours| ours.term), leader_id.term)?;
+    if ours < Some(leader_id) {
+        let vote = vote_bytes(&Vote { leader_id, committed: false }, format_of(log));
+        outcome(|done| log.save_vote(vote, done)).await?;
+    }
+    Ok(())
+}
+
 fn reason(status: Status) -> SnapshotFailed {
     status.message().into()
 }
+
+#[cfg(test)]
+mod tests;

@@ -89,7 +89,7 @@ impl SnapshotSink for Filling {
     }
 }
 
-/// Replaces a damaged snapshot by that of another node. The node keeps its vote, and all that it has acknowledged.
+/// Replaces a damaged snapshot by that of another node. The node forgets no vote, and nothing that it has acknowledged.
 pub(in crate::shard) async fn refetch(
     config: &ShardConfig,
     parts: &ShardParts,
