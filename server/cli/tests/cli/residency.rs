@@ -5,11 +5,11 @@ use std::fs;
 use anabranch_server::utc::utc;
 use serde_json::Value;
 
-use crate::anabranch;
 use crate::backup::destroy;
 use crate::lifecycle::{agree, at, refused, try_at};
 use crate::page::{blocks, run_block};
 use crate::region::{Region, eventually, regions_down, start_linked};
+use crate::{anabranch, certificates};
 
 fn started<const N: usize>(names: [&str; N]) -> (tempfile::TempDir, [Region; N]) {
     let (dir, mut regions) = regions_down(names);
@@ -53,6 +53,28 @@ fn the_page_shows_what_happens_and_the_last_holder_leaves_only_on_request() {
     assert!(
         left.contains("Only the disks and backups of asia") && !left.contains("nothing is lost")
     );
+}
+
+#[test]
+fn a_holder_leaves_only_once_a_joining_holder_has_its_payloads() {
+    let (dir, [eu, us]) = started(["eu", "us"]);
+    agree(&us);
+    certificates(dir.path(), "ch");
+    let mut ch = Region::new(dir.path(), "ch", &[("eu", eu.gossip()), ("us", us.gossip())]);
+    ch.configure("learner = true");
+    let join = format!("regions join ch --gossip {} --within", ch.gossip());
+    let says = |command: &str, words: &str| {
+        eventually(words, || try_at(&us, command).is_err_and(|said| said.contains(words)));
+    };
+    says(&format!("{join} 1"), "ch is invited");
+    at(&us, "residency set patient ch,eu --wait=60");
+    at(&eu, "append patient-1 Admitted --data \"Ada\"");
+
+    says("regions leave eu --lose-payloads --within 2", "have not reached the learner ch");
+    ch.spawn(anabranch::<&str>([]));
+    at(&us, "regions leave eu --lose-payloads --within 60");
+    at(&us, &format!("{join} 60"));
+    shows(&ch, "read --stream patient-1", "Ada");
 }
 
 #[test]

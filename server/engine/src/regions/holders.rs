@@ -137,11 +137,14 @@ impl Procedure<'_> {
         links: &Links,
         held: &Context,
     ) -> Vec<&'a RegionName> {
-        let shares = |other: &RegionName| {
-            let mut rules = state.residency().ever();
-            rules.any(|(_, holders)| holders.contains(self.region) && holders.contains(other))
-        };
-        self.members_behind(state, links, held).into_iter().filter(|other| shares(other)).collect()
+        let behind = self.members_behind(state, links, held).into_iter();
+        behind.filter(|other| self.shares_rule(state, other)).collect()
+    }
+
+    /// Returns true if a residency rule, past or present, names both the region and `other`.
+    pub(super) fn shares_rule(&self, state: &Region, other: &RegionName) -> bool {
+        let mut rules = state.residency().ever();
+        rules.any(|(_, holders)| holders.contains(self.region) && holders.contains(other))
     }
 
     /// Names the members that may wait for payloads of the silent region, and the remedy.

@@ -130,7 +130,7 @@ pub async fn change(
         Goal::Join(addresses) => procedure.join(addresses).await,
         Goal::Seal(terms) => procedure.seal(terms).await,
         Goal::Renew(terms) => procedure.renew(terms).await,
-        Goal::StandBy => procedure.stand_by().await,
+        Goal::StandBy => procedure.stand_by().await.map(drop),
         Goal::Promote => procedure.promote(region).await,
         Goal::SwitchOver => procedure.switch_over().await,
         Goal::Leave(terms) => procedure.leave(terms).await,

@@ -16,7 +16,8 @@ const SILENT: &str = "does not answer here, so it cannot transfer its homes and 
                       reaches it, or suspend it";
 
 impl Procedure<'_> {
-    pub(super) async fn stand_by(&self) -> Result<(), ChangeError> {
+    /// Returns the events that the region held once it had handed everything over.
+    pub(super) async fn stand_by(&self) -> Result<Context, ChangeError> {
         self.look(|state, _| self.check_active(state))?;
         self.stop_appends().await?;
         self.take_everything().await
@@ -27,7 +28,7 @@ impl Procedure<'_> {
     pub(super) async fn switch_over(&self) -> Result<(), ChangeError> {
         self.stop_appends().await?;
         self.promote(self.own).await?;
-        self.take_everything().await
+        self.take_everything().await.map(drop)
     }
 
     pub(super) async fn promote(&self, region: &RegionName) -> Result<(), ChangeError> {
@@ -55,7 +56,8 @@ impl Procedure<'_> {
             self.check_prepares(terms).await?;
             self.check_copies(terms).await?;
             self.check_branches().await?;
-            self.stand_by().await?;
+            let written = self.stand_by().await?;
+            self.await_learners(&written).await?;
             // The last events may be prepares, and a holder may have taken them without their payloads.
             self.check_prepares(terms).await?;
             self.check_copies(terms).await?;
@@ -91,7 +93,7 @@ impl Procedure<'_> {
 
     /// Takes the homes and rights of the region, and waits until every member holds all its events.
     /// A holder imports an event with its payload, so the other holders then have these too.
-    async fn take_everything(&self) -> Result<(), ChangeError> {
+    async fn take_everything(&self) -> Result<Context, ChangeError> {
         let region = self.region;
         let written = loop {
             match self.ask_to_hand_over().await {
@@ -105,12 +107,8 @@ impl Procedure<'_> {
             }
         };
         let lacking = |state: &Region, links: &Links| {
-            let own = state.digest();
-            let words = || links.0.iter().flat_map(|link| &link.digest).chain(&own);
-            let holds = |member: &RegionName| {
-                words().any(|word| word.origin.region == *member && word.frontier.covers(&written))
-            };
-            let lacking: Vec<_> = state.members().iter().filter(|member| !holds(member)).collect();
+            let lacks = |member: &&RegionName| !holds(state, links, member, &written);
+            let lacking: Vec<_> = state.members().iter().filter(lacks).collect();
             (!lacking.is_empty()).then(|| {
                 format!(
                     "{region} is on standby, but its last events have not reached {}",
@@ -118,7 +116,24 @@ impl Procedure<'_> {
                 )
             })
         };
-        self.wait(lacking).await
+        self.wait(lacking).await?;
+        Ok(written)
+    }
+
+    /// Waits until the learners that share a residency rule with the region hold its events. After the seal, they would
+    /// go on without the payloads.
+    async fn await_learners(&self, written: &Context) -> Result<(), ChangeError> {
+        let region = self.region;
+        self.wait(|state, links| {
+            let learner = state.membership().with(Status::Guest).find(|learner| {
+                self.shares_rule(state, learner) && !holds(state, links, learner, written)
+            })?;
+            Some(format!(
+                "{region} is on standby, but its payloads have not reached the learner {learner}; wait for that, or \
+                 run `anabranch regions remove {learner}`"
+            ))
+        })
+        .await
     }
 
     async fn ask_to_hand_over(&self) -> anyhow::Result<Context> {
@@ -130,4 +145,11 @@ impl Procedure<'_> {
             .map_err(|status| anyhow::anyhow!("{}", status.message()))?;
         Ok(SessionToken::decode(token)?.context)
     }
+}
+
+/// Returns true if a region has said that it holds these events.
+fn holds(state: &Region, links: &Links, region: &RegionName, events: &Context) -> bool {
+    let own = state.digest();
+    let mut words = links.0.iter().flat_map(|link| &link.digest).chain(&own);
+    words.any(|word| word.origin.region == *region && word.frontier.covers(events))
 }
