@@ -174,21 +174,21 @@ fn check_region(verdict: &mut Verdict, truth: &Truth<'_>, fact: &Fact<'_>, condi
     let Condition { query, within, after, .. } = condition;
     let held = &fact.stored.held;
     // A region need not hold the events that the reader has only passed, unless they match (ADR 0047).
-    let lacks_a_match = truth
-        .matching(query, within)
-        .map(Fact::dot)
-        .any(|dot| after.covers_dot(dot) && !held.covers_dot(dot) && truth.survives(dot));
+    let lacking = truth.matching(query, within).find(|other| {
+        other.is_passed_by(after) && !held.covers_dot(other.dot()) && truth.survives(other.dot())
+    });
     let shard = fact.dot().origin.shard;
     let lacks_a_given =
         after.given().iter().any(|(origin, seq)| origin.shard == shard && held.seq(origin) < seq);
-    verdict.check(!lacks_a_given && !lacks_a_match, || {
-        format!("{fact} was written before its cursor {after}")
+    verdict.check(!lacks_a_given && lacking.is_none(), || {
+        let lacking = lacking.map(Fact::dot);
+        format!("{fact} was written at {held}, before its cursor {after}; a passed match that it lacks: {lacking:?}")
     });
     // A parked region can get the stub of an event before its deletion.
     let gets_stubs = truth.parked.contains(fact.dot().origin.region.as_str());
     let (deleted, missed): (Vec<_>, Vec<_>) = truth
         .matching(query, within)
-        .filter(|other| held.covers_dot(other.dot()) && !after.covers_dot(other.dot()))
+        .filter(|other| held.covers_dot(other.dot()) && !other.is_passed_by(after))
         .partition(|other| {
             truth.is_deleted_in(other.dot(), held) || (gets_stubs && !truth.survives(other.dot()))
         });

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anabranch_core::prepared::{ABORTED, COMMITTED, PREPARED};
+use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED};
 
 use super::{Broken, Verdict};
 use crate::case::{Case, Log};
@@ -31,8 +31,11 @@ fn check_log(verdict: &mut Verdict, oracle: &Oracle<'_>, log: &Log<'_>) {
     let said = |at: usize, kind: &str| {
         log.events().get(at)?.says.as_ref().filter(|said| said.kind == kind)
     };
-    let name =
-        |prepare: &Seen| format!("{} {}", prepare.dot.origin.region, prepare.stamp.unix_ms());
+    // Sinks know the region in the name of the stream. Its successor may have written the prepare.
+    let name = |prepare: &Seen| {
+        let region = prepared::parts(&prepare.stream).map(|(_, region)| region.to_string());
+        format!("{} {}", region.unwrap_or_default(), prepare.stamp.unix_ms())
+    };
     // A decided prepare may have lost its payload, so sinks report which prepare had which event.
     let offers =
         (0..log.events().len()).filter_map(|at| said(at, OFFERED)?.payload.rsplit_once(' '));
@@ -96,8 +99,9 @@ mod tests {
     fn holds(kinds: &[&str]) -> bool {
         let mut evidence = sound();
         let log = &mut evidence.regions.get_mut("eu").unwrap().regional;
-        let any = log[2].clone();
-        let payload = format!("{} {} {COMMITTED}", any.dot.origin.region, any.stamp.unix_ms());
+        // The origin writes them as the successor of another region.
+        let any = Seen { stream: "$prepared-sink/gone".into(), ..log[2].clone() };
+        let payload = format!("gone {} {COMMITTED}", any.stamp.unix_ms());
         log.extend(kinds.iter().map(|&kind| {
             let usual = if kind == TOLD { payload.as_str() } else { "7" };
             let (kind, payload) = kind.split_once(':').unwrap_or((kind, usual));

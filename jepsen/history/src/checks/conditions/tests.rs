@@ -1,8 +1,10 @@
 use anabranch_core::codec::SliceReader;
+use anabranch_core::context::LastStamp;
 use anabranch_core::query::{Item, tag_key};
 use anabranch_core::retention::TOMBSTONED;
 use anabranch_core::{
-    Event, Incarnation, Origin, RegionName, Request, RequestRef, Seq, ShardId, Stamp,
+    Cursor, Event, Incarnation, Origin, ReadOrder, RegionName, Request, RequestRef, Seq, ShardId,
+    Stamp,
 };
 use bytes::Bytes;
 
@@ -132,6 +134,28 @@ fn a_deletion_must_fail_a_writer_who_has_read_its_stream_and_no_writer_without_a
     assert_eq!(after_reading(Outcome::Failed(dot("eu", 2))), "");
     assert!(after_reading(Outcome::Acknowledged(dot("eu", 3))).contains("has read"));
     finds("no cause", |race| race.claim_after_deletion(Outcome::Failed(dot("eu", 2))));
+}
+
+#[test]
+fn a_cursor_has_not_passed_an_event_that_took_a_passed_number_after_a_rollback() {
+    let with_cursor = |event_stamp, is_held: bool| {
+        violations(|race| {
+            race.log[0].stamp = Stamp(event_stamp);
+            let Dot { origin, seq } = dot("eu", 1);
+            let context = Context::from_iter([(origin.clone(), seq)]);
+            if is_held {
+                race.log[1].held = context.clone();
+                race.breaches.clear();
+            }
+            let cursor = Cursor { order: ReadOrder::Regional, context };
+            let cursor = cursor.with_given(Context::new(), Context::new());
+            let last = LastStamp { origin, seq, stamp: Stamp(5), term_starts: Vec::new() };
+            race.condition(1).after = cursor.with_stamps([last]).context;
+        })
+    };
+    assert!(with_cursor(5, false).contains("before its cursor"));
+    assert_eq!([with_cursor(5, true), with_cursor(6, false)], ["", ""]);
+    assert!(with_cursor(6, true).contains("was written after"));
 }
 
 #[test]

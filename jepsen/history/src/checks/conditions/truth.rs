@@ -33,6 +33,13 @@ impl<'a> Fact<'a> {
         self.attempt.condition.as_ref().filter(|_| self.nth == 0)
     }
 
+    /// Returns true if a cursor has passed this very event. After a rollback, a later event can have a passed number.
+    pub fn is_passed_by(&self, cursor: &Context) -> bool {
+        let Stored { dot, stamp, .. } = self.stored;
+        let mut lasts = cursor.last_stamps().filter(|last| last.origin == dot.origin);
+        cursor.covers_dot(dot) && !lasts.any(|last| dot.seq <= last.seq && *stamp > last.stamp)
+    }
+
     pub fn is_as_sent(&self) -> bool {
         let Tagged { stream, kind, tags } = self.sent();
         let event = &self.stored.event;
