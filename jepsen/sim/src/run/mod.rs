@@ -205,6 +205,8 @@ struct Run {
     healed: Duration,
     /// True once all wall clocks have skipped a wait for stamps in the future.
     has_waited: bool,
+    /// True if a clock was far ahead in a region that knew no other one.
+    had_lone_clock: bool,
 }
 
 impl Run {
@@ -250,6 +252,7 @@ impl Run {
             observed: Duration::ZERO,
             healed: Duration::ZERO,
             has_waited: false,
+            had_lone_clock: false,
         }
     }
 
@@ -267,6 +270,7 @@ impl Run {
             observe::all(&self.cluster, &self.ledger);
             self.wear.observe(&self.cluster);
             self.search_if_due();
+            self.watch_lone_clocks();
             if !self.healed.is_zero() {
                 self.await_future_stamps();
             }

@@ -57,6 +57,12 @@ pub fn last_stamp(cluster: &Cluster) -> Stamp {
     of_each(cluster, Region::last_stamp).into_values().max().unwrap_or_default()
 }
 
+/// Returns true if a node runs, and its log knows no region but its own.
+pub fn knows_only_itself(cluster: &Cluster, at: NodeAt) -> bool {
+    let is_alone = |region: &Region| region.membership().statuses().count() == 1;
+    of_each(cluster, is_alone).get(&at.to_string()) == Some(&true)
+}
+
 /// Returns the events that each running region holds, in all its shards.
 pub fn frontiers(cluster: &Cluster) -> BTreeMap<usize, Context> {
     let mut frontiers: BTreeMap<usize, Context> = BTreeMap::new();

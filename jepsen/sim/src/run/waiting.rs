@@ -1,5 +1,5 @@
-//! Two regions whose clocks are equally far ahead confirm each other, and write stamps in the future. The runbook then
-//! says to wait for that time. The simulation lets it pass at once, on all wall clocks.
+//! Regions write stamps in the future if nothing contradicts a wrong clock: two clocks are equally far ahead, or a region
+//! knows no other one yet. The runbook then says to wait for that time. The simulation lets it pass at once, on all wall clocks.
 
 use std::time::Duration;
 
@@ -11,9 +11,19 @@ use crate::world::EPOCH_MS;
 const FAR: Duration = Duration::from_secs(60);
 
 impl Run {
+    /// Notes if a node has a clock that is far ahead while it has no other region to ask. A region that joins later must wait.
+    pub(super) fn watch_lone_clocks(&mut self) {
+        let now = self.cluster.elapsed();
+        let jumps = far_jumps(self.nemesis.plan());
+        let present = jumps.iter().filter(|jump| (jump.at..jump.until).contains(&now));
+        let mut nodes = present.flat_map(|jump| jump.what.nodes());
+        self.had_lone_clock |= self.cluster.shape().regions() > 1
+            && nodes.any(|at| observe::knows_only_itself(&self.cluster, at));
+    }
+
     /// Call it after the faults. Does nothing in a run whose nodes could tell the wrong clocks from the right ones.
     pub(super) fn await_future_stamps(&mut self) {
-        if self.has_waited || !misleads(self.nemesis.plan()) {
+        if self.has_waited || !(self.had_lone_clock || misleads(self.nemesis.plan())) {
             return;
         }
         let now_ms = EPOCH_MS + self.cluster.elapsed().as_millis() as u64;
@@ -26,13 +36,17 @@ impl Run {
     }
 }
 
-/// Returns true if clocks of two regions are far ahead at the same time.
-fn misleads(plan: &Plan) -> bool {
+fn far_jumps(plan: &Plan) -> Vec<&Fault> {
     let is_far = |fault: &&Fault| match fault.what {
         What::Jump { by_ms, .. } => by_ms > FAR.as_millis() as i64,
         _ => false,
     };
-    let jumps: Vec<&Fault> = plan.active().map(|(_, fault)| fault).filter(is_far).collect();
+    plan.active().map(|(_, fault)| fault).filter(is_far).collect()
+}
+
+/// Returns true if clocks of two regions are far ahead at the same time.
+fn misleads(plan: &Plan) -> bool {
+    let jumps = far_jumps(plan);
     let region = |fault: &Fault| fault.what.nodes().first().map(|node| node.0);
     jumps.iter().any(|one| {
         let meets = |other: &&Fault| (one.at..one.until).contains(&other.at);
