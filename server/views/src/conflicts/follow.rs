@@ -63,6 +63,8 @@ pub(super) struct Follower<V> {
     spoiled: bool,
     recents: Recents,
     boundaries: Boundaries,
+    /// Position before which no stored breach waits to be recalled.
+    recall_from: u64,
     notes: Notes,
     rewind: Rewind,
     stability: Stability,
@@ -88,6 +90,7 @@ impl<V: View> Follower<V> {
             removals: states.removals(),
             recents: Recents::new(&states.budget()),
             boundaries: Boundaries::default(),
+            recall_from: 0,
             notes: Notes::new(states.budget()),
             states,
             board,
@@ -137,7 +140,7 @@ impl<V: View> Follower<V> {
         self.way = Way::after(self.order, &rewind);
         (self.walked, self.done, self.last) = (rewind, walked, last);
         self.recents = Recents::new(&self.states.budget());
-        self.boundaries = Boundaries::default();
+        (self.boundaries, self.recall_from) = Default::default();
         self.notes = Notes::new(self.states.budget());
         (self.verified, self.rewind) = (false, Rewind::new());
         (self.stability, self.stable, self.sweep) = Default::default();

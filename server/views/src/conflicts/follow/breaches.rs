@@ -41,9 +41,10 @@ impl<V: View> Follower<V> {
     fn recall_breaches(&mut self, bundle: &Bundle, start: u64) -> Result<(), PassError> {
         let last = start + bundle.last().0 - bundle.first().0;
         let mut after = Place::before(start);
-        while let Some(row) = read(&*self.states, &self.keys, None, after, 1)?.pop()
-            && row.place().position <= last
-        {
+        while self.recall_from <= last {
+            let next = read(&*self.states, &self.keys, None, after, 1)?.pop();
+            self.recall_from = next.as_ref().map_or(u64::MAX, |row| row.place().position);
+            let Some(row) = next.filter(|_| self.recall_from <= last) else { break };
             let mut walk = AtBundle { follower: self, positions: BTreeMap::new() };
             Boundaries::recall(&row.breach, &mut walk)?;
             after = row.place();

@@ -258,3 +258,37 @@ async fn an_origin_breaches_once_if_its_first_event_is_compacted_before_a_restar
     kept.follow();
     assert_eq!(breaches(&kept.all(ReadOrder::Regional).await), first);
 }
+
+#[tokio::test]
+async fn a_node_that_missed_a_compacted_breach_lists_the_next_until_a_resolution_covers_it() {
+    let sites = sites();
+    let [here, there] = [&sites[0], &sites[1]];
+    let items = vec![Item { types: vec!["Added".into()], tags: Vec::new() }];
+    here.append(10, vec![vec![with_condition(event("cart-1", "Added", 1), items, Within::All)]]);
+    there.append(10, vec![vec![event("order-1", "Added", 1)]]);
+    let cuts = vec![(Scope::Category("order".into()), there.frontier())];
+    there.append(20, vec![vec![Record::Deleted { not_before: Stamp::ZERO, cuts }.event()]]);
+    here.import(there, usize::MAX);
+    let mut early = Kept::new(here);
+    early.follow();
+    let [(append, first)] = &breaches(&early.all(ReadOrder::Regional).await)[..] else { panic!() };
+    let resolve = |ms| {
+        let payload = Resolution { winner: append.clone(), observed: None }.to_json().into();
+        here.append(ms, vec![vec![Event::bare("cart-1".into(), RESOLVED, payload)]]);
+    };
+    let open = async |kept: &mut Kept| {
+        kept.follow();
+        breaches(&kept.pages(&Query { open_only: true, ..query(ReadOrder::Regional) }).await.0)
+    };
+    resolve(25);
+    there.append(30, vec![vec![event("order-2", "Added", 1)]]);
+    here.import(there, usize::MAX);
+    assert_eq!(open(&mut early).await, []);
+
+    here.purge_keeping(&here.frontier(), |_, _| true);
+    let mut late = Kept::new(here);
+    let unseen = Dot { seq: first.seq.plus(2), ..first.clone() };
+    assert_eq!(open(&mut late).await, [(append.clone(), unseen)]);
+    resolve(40);
+    assert_eq!([open(&mut early).await, open(&mut late).await], [[], []]);
+}
