@@ -107,14 +107,13 @@ def check_values(cluster: Cluster, program: str, file: str) -> None:
     print("ok  aggregates have every digit, and a savepoint knows its subscription")
 
 
-def check_sessions(program, file):
-    check_output([program, HERE / file], timeout=SOON)
-    print("ok  large session tokens are combined in time")
-
-
-def check_retries(program: str, file: str) -> None:
-    check_output([program, HERE / file], timeout=SOON)
-    print("ok  the retry of a change says when it was first sent")
+def check_with_mocks(program: str, extension: str) -> None:
+    for name, result in [
+        ("sessions", "large session tokens are combined in time"),
+        ("retries", "a prepare says when it was first sent, and notices a node that does not wait for regions"),
+    ]:
+        check_output([program, HERE / f"{name}.{extension}"], timeout=SOON)
+        print(f"ok  {result}")
 
 
 def main(language, port):
@@ -127,8 +126,7 @@ def main(language, port):
             check_groups(cluster, sys.executable, "groups.py")
             check_slips(cluster, sys.executable, "slips.py")
             check_values(cluster, sys.executable, "values.py")
-            check_sessions(sys.executable, "sessions.py")
-            check_retries(sys.executable, "retries.py")
+            check_with_mocks(sys.executable, "py")
             check_projections(cluster.endpoints["us"][0])
         else:
             check_cases(cluster, "node", "steps.mjs")
@@ -136,8 +134,7 @@ def main(language, port):
             check_groups(cluster, "node", "groups.mjs")
             check_slips(cluster, "node", "slips.mjs")
             check_values(cluster, "node", "values.mjs")
-            check_sessions("node", "sessions.mjs")
-            check_retries("node", "retries.mjs")
+            check_with_mocks("node", "mjs")
 
 
 main(*sys.argv[1:])

@@ -59,8 +59,8 @@ const steps: Record<string, (args: any[], options: any) => unknown> = {
     return (await client.readWithCursor(options)).events.map((each) => each.json());
   },
   retry: (_, options) => client.retry(key, options),
-  async prepare([stream]) {
-    ticket = await client.prepareTransaction(stream, [event(stream, "Prepared", {})]);
+  async prepare([stream], options) {
+    ticket = await client.prepareTransaction(stream, [event(stream, "Prepared", {})], options);
   },
   commit: () => client.commit(ticket),
   async remember([stream]) {

@@ -45,8 +45,8 @@ class Steps:
     async def retry(self, **options: Any) -> Appended:
         return await self.client.retry(self.key, **options)
 
-    async def prepare(self, stream: str) -> None:
-        self.ticket = await self.client.prepare_transaction(stream, [event(stream, "Prepared", {})])
+    async def prepare(self, stream: str, **options: Any) -> None:
+        self.ticket = await self.client.prepare_transaction(stream, [event(stream, "Prepared", {})], **options)
 
     async def commit(self) -> None:
         await self.client.commit(self.ticket)

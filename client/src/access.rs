@@ -29,7 +29,7 @@ impl Client {
             let request = v1::ChangeAccessRequest { first_sent_ms_ago, ..request.clone() };
             AccessClient::new(channel).change(request).await
         };
-        let changed = self.ask_once(self.asking(false), ask).await?;
+        let changed = self.ask_with_age(self.asking(false), ask).await?;
         Ok(self.session().merge_answer(&changed.session_token)?)
     }
 

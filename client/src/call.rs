@@ -238,7 +238,7 @@ impl Client {
     }
 
     /// Does the same as [`ask`](Self::ask), for a change with an id. `ask` also gets the `first_sent_ms_ago` of its attempt.
-    pub(crate) async fn ask_once<T, F>(
+    pub(crate) async fn ask_with_age<T, F>(
         &self,
         asking: Asking,
         ask: impl Fn(Channel, u64) -> F,

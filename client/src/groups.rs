@@ -222,7 +222,7 @@ impl Group {
             first_sent_ms_ago: 0,
         };
         let changed = client
-            .ask_once(client.asking(true), |channel, first_sent_ms_ago| async move {
+            .ask_with_age(client.asking(true), |channel, first_sent_ms_ago| async move {
                 let request = v1::ChangeGroupRequest { first_sent_ms_ago, ..request.clone() };
                 service(channel).change(request).await
             })

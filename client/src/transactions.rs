@@ -3,7 +3,9 @@
 use anabranch_proto::v1;
 use anabranch_proto::v1::transactions_client::TransactionsClient;
 use bytes::Bytes;
+use tonic::{Code, Request};
 
+use crate::append::Regions;
 use crate::call::Asking;
 use crate::client::Client;
 use crate::error::ReadError;
@@ -20,6 +22,20 @@ impl Client {
         name: &str,
         events: impl IntoIterator<Item = (S, NewEvent)>,
     ) -> Result<Bytes, ReadError> {
+        self.prepare_replicated(name, events, Regions(1)).await
+    }
+
+    /// Does the same as [`prepare`](Self::prepare), and waits until `regions` have stored the transaction. With two or
+    /// more, you can still commit it after the loss of a region.
+    ///
+    /// # Errors
+    /// As [`prepare`](Self::prepare). [`ReadError::Unavailable`] if too few regions have stored it within the client's time-out.
+    pub async fn prepare_replicated<S: Into<String>>(
+        &self,
+        name: &str,
+        events: impl IntoIterator<Item = (S, NewEvent)>,
+        Regions(regions): Regions,
+    ) -> Result<Bytes, ReadError> {
         let request = &v1::PrepareTransactionRequest {
             name: name.to_owned(),
             events: events
@@ -29,16 +45,27 @@ impl Client {
             id: self.request_id(),
             session_token: self.session().to_send(),
             first_sent_ms_ago: 0,
+            regions,
         };
         // Another region would not recognise a retry.
         let prepared = self
-            .ask_once(self.asking(false), |channel, first_sent_ms_ago| async move {
-                let request =
-                    v1::PrepareTransactionRequest { first_sent_ms_ago, ..request.clone() };
+            .ask_with_age(self.asking(false), |channel, first_sent_ms_ago| async move {
+                let mut request = Request::new(v1::PrepareTransactionRequest {
+                    first_sent_ms_ago,
+                    ..request.clone()
+                });
+                if regions > 1 {
+                    // A node that waits longer would count as silent.
+                    request.set_timeout(self.options().attempt_timeout);
+                }
                 TransactionsClient::new(channel).prepare(request).await
             })
             .await?;
         self.session().merge_answer(&prepared.session_token)?;
+        if prepared.regions.max(1) < regions {
+            let message = "the transaction is in doubt, but nodes before release 0.4.0 do not wait for other regions";
+            return Err(ReadError::Refused { code: Code::Unimplemented, message: message.into() });
+        }
         Ok(prepared.ticket)
     }
 

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use anabranch_client::{Client, event};
+use anabranch_client::{Client, ReadError, Regions, event};
 use anabranch_proto::v1;
 use anabranch_proto::v1::transactions_server::{Transactions, TransactionsServer};
 use parking_lot::Mutex;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 #[derive(Clone, Default)]
 struct Node(Arc<Mutex<Vec<v1::PrepareTransactionRequest>>>);
@@ -42,15 +42,25 @@ impl Transactions for Node {
     }
 }
 
-#[tokio::test]
-async fn the_retry_of_a_prepare_has_its_id_and_its_age() {
+async fn connected() -> (Node, Client) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     let node = Node::default();
     let server = Server::builder().add_service(TransactionsServer::new(node.clone()));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+    (node, Client::builder().region("us", [address]).build().unwrap())
+}
 
-    let client = Client::builder().region("us", [address]).build().unwrap();
+#[tokio::test]
+async fn a_prepare_for_two_regions_fails_at_a_node_that_does_not_wait() {
+    let (_, client) = connected().await;
+    let prepared = client.prepare_replicated("sink", [("total-1", event("Counted"))], Regions(2));
+    assert!(matches!(prepared.await, Err(ReadError::Refused { code: Code::Unimplemented, .. })));
+}
+
+#[tokio::test]
+async fn the_retry_of_a_prepare_has_its_id_and_its_age() {
+    let (node, client) = connected().await;
     client.prepare("sink", [("total-1", event("Counted"))]).await.unwrap();
     let [first, retry] = <[_; 2]>::try_from(node.0.lock().clone()).unwrap();
     assert_eq!((first.first_sent_ms_ago, &first.id), (0, &retry.id));

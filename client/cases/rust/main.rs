@@ -87,7 +87,10 @@ impl Steps {
             }
             "prepare" => {
                 let events = vec![(step.text(0), anabranch_client::event("Prepared"))];
-                self.ticket = client.prepare(step.text(0), events).await?.to_vec();
+                let regions =
+                    anabranch_client::Regions(step["regions"].as_u64().unwrap_or(1) as u32);
+                self.ticket =
+                    client.prepare_replicated(step.text(0), events, regions).await?.to_vec();
             }
             "commit" => client.commit(&self.ticket).await?,
             "remember" => {

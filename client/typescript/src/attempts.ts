@@ -166,7 +166,7 @@ export class Attempts {
     const neverSent = NEVER_SENT.test(details);
     if (refusal.forgotten) throw new Forgotten(details);
     if (refusal.invalid?.withheld) return this.excluded(new Withheld(details, refusal));
-    if (refusal.unknown || (!reason && !REFUSING.includes(code))) {
+    if (refusal.unknown || refusal.regionsShort || (!reason && !REFUSING.includes(code))) {
       if (this.policy.writes && !neverSent && !this.inDoubt) {
         this.inDoubt = true;
         this.key &&= { ...this.key, endpoints: this.region.endpoints };

@@ -101,6 +101,7 @@ export const appendOptions = shape<AppendOptions>({
   expectElsewhere: flag, retryElsewhere: flag, ownRightsOnly: flag, failFast: flag,
   condition: shape<Condition>({ query, after: bytes, strict: flag }, ["query"]),
 });
+export const prepareOptions = shape({ regions: count });
 export const giveUpOptions = shape<GiveUpOptions>({ cursor: bytes, missing: flag });
 export const retryOptions = shape({ retryElsewhere: flag });
 export const readOptions = selecting(

@@ -7,7 +7,7 @@ import * as check from "./checks.js";
 import { Classes } from "./classes.js";
 import { Conflicts, STANDINGS } from "./conflicts.js";
 import { toDot } from "./dots.js";
-import { RegionsShort, Withheld } from "./errors.js";
+import { RegionsShort, Unknown, Withheld } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
 import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
 import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
@@ -144,12 +144,18 @@ export class Client {
 
   /**
    * Stores events durably, without appending them yet. Returns the ticket for `commit` and `abort`.
-   * Throws `Invalid` while the name has a transaction in doubt.
+   * Throws `Invalid` while the name has a transaction in doubt, and `Unknown` unless `regions` have stored it in time.
    */
-  async prepareTransaction(name: string, events: NewEvent[]): Promise<Uint8Array> {
+  async prepareTransaction(name: string, events: NewEvent[], options: { regions?: number } = {}): Promise<Uint8Array> {
     check.events("events", events);
-    const request = { name, events: events.map(toWire), id: randomBytes(16) };
-    return (await this.calls.writeHere(Transactions.Prepare, request)).ticket;
+    check.prepareOptions("options", options);
+    const regions = options.regions ?? 1;
+    const request = { name, events: events.map(toWire), id: randomBytes(16), regions };
+    const answer = await this.calls.writeHere(Transactions.Prepare, request);
+    if (Math.max(answer.regions, 1) < regions) {
+      throw new Unknown("the transaction is in doubt, but nodes before release 0.4.0 do not wait for other regions");
+    }
+    return answer.ticket;
   }
 
   /** Appends the prepared events, once. It may be repeated in any region. Throws `Invalid` after an abort. */

@@ -43,7 +43,13 @@ pub struct Submission {
 impl From<Event> for Submission {
     /// Appends one event, without a producer and without conditions.
     fn from(event: Event) -> Self {
-        let request = Request { producer: None, events: vec![event] };
+        Request { producer: None, events: vec![event] }.into()
+    }
+}
+
+impl From<Request> for Submission {
+    /// Appends without conditions, as a first attempt.
+    fn from(request: Request) -> Self {
         Self { request, expectations: Vec::new(), condition: None, first_sent: None }
     }
 }

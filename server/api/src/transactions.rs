@@ -31,18 +31,25 @@ impl Transactions for Api {
         request: Request<v1::PrepareTransactionRequest>,
     ) -> Result<Response<v1::PrepareTransactionResponse>, Status> {
         let call = self.call_of(&request);
-        let v1::PrepareTransactionRequest { name, events, id, session_token, first_sent_ms_ago } =
-            request.into_inner();
+        let v1::PrepareTransactionRequest {
+            name,
+            events,
+            id,
+            session_token,
+            first_sent_ms_ago,
+            regions,
+        } = request.into_inner();
         let events = wire::read_events(events).map_err(Failed::from)?;
         let attempt = wire::read_attempt(&id, first_sent_ms_ago).map_err(Failed::from)?;
         let shard =
             self.gateway.shards().of_stream(events.first().map_or("", |event| &event.stream));
         let seen = self.await_session(shard, session_token, 0).await?;
-        let appended =
-            self.gateway.prepare(shard, call, Prepare { name, events, attempt, seen }).await?;
+        let prepare = Prepare { name, events, attempt, seen, regions };
+        let appended = self.gateway.prepare(shard, call, prepare).await?;
         Ok(Response::new(v1::PrepareTransactionResponse {
             ticket: ticket_of(&appended.first),
             session_token: appended.token.encode(),
+            regions: appended.regions,
         }))
     }
 

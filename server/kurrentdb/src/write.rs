@@ -238,8 +238,7 @@ impl KurrentDb {
         let mut expectations = self.first_expectations(&checks).await?;
         loop {
             let request = Request { producer: None, events: events.clone() };
-            let submission =
-                Submission { request, expectations, condition: None, first_sent: None };
+            let submission = Submission { expectations, ..request.into() };
             let within = Some(deadline.saturating_duration_since(Instant::now()));
             let failed = match self
                 .gateway()

@@ -182,7 +182,7 @@ class Attempts:
         if refusal.invalid.HasField("withheld"):
             await self._excluded(Withheld(message, refusal))
             return
-        if reason == "unknown" or (reason is None and error.code() not in REFUSING):
+        if reason in ("unknown", "regions_short") or (reason is None and error.code() not in REFUSING):
             if self._writes and not never_sent and not self.in_doubt:
                 self.in_doubt = True
                 self.key = self.key and replace(self.key, _endpoints=self.region.endpoints)

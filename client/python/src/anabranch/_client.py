@@ -19,7 +19,7 @@ from ._calls import Calls, Method
 from ._classes import Classes
 from ._conflicts import STANDINGS, Conflicts
 from ._dots import dot_of
-from ._errors import RegionsShort
+from ._errors import RegionsShort, Unknown
 from ._health import Health
 from ._member import HELD_MAX, Member
 from ._nodes import Node, Nodes
@@ -210,15 +210,17 @@ class Client:
         return update.appended
 
     @blocking
-    async def prepare_transaction(self, name: str, events: Iterable[NewEvent]) -> bytes:
+    async def prepare_transaction(self, name: str, events: Iterable[NewEvent], *, regions: int = 1) -> bytes:
         """Stores events durably, without appending them yet. Returns the ticket for `commit` and `abort`.
 
-        Raises `Invalid` while the name has a transaction in doubt.
+        Raises `Invalid` while the name has a transaction in doubt, and `Unknown` unless `regions` have stored it in time.
         """
         request = transactions_pb2.PrepareTransactionRequest(
-            name=name, events=map(_new_event, events), id=os.urandom(16)
+            name=name, events=map(_new_event, events), id=os.urandom(16), regions=regions
         )
         answer = await self._calls.write_here(lambda node: node.transactions.Prepare, request)
+        if max(answer.regions, 1) < regions:
+            raise Unknown("the transaction is in doubt, but nodes before release 0.4.0 do not wait for other regions")
         return answer.ticket
 
     @blocking

@@ -20,11 +20,6 @@ impl Attempt {
         if let Some(first) = events.first_mut() {
             first.id = self.id;
         }
-        Submission {
-            request: Request { producer: None, events },
-            expectations: Vec::new(),
-            condition: None,
-            first_sent: self.first_sent,
-        }
+        Submission { first_sent: self.first_sent, ..Request { producer: None, events }.into() }
     }
 }

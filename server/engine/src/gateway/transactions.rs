@@ -34,6 +34,8 @@ pub struct Prepare {
     pub attempt: Attempt,
     /// Events that the caller has seen. This node must hold them.
     pub seen: Context,
+    /// Number of regions that must hold the transaction before it is acknowledged. 0 and 1: this one.
+    pub regions: u32,
 }
 
 /// End of a transaction.
@@ -63,7 +65,7 @@ impl Gateway {
         &self,
         shard: &Shard,
         call: Call,
-        Prepare { name, events, attempt, seen }: Prepare,
+        Prepare { name, events, attempt, seen, regions }: Prepare,
     ) -> Result<Appended, Failed> {
         if let Some(nth) =
             events.iter().position(|event| event.id.is_some() || event.is_of_the_store())
@@ -96,7 +98,7 @@ impl Gateway {
         at_most("events", "bytes", limits.payload_bytes, payload.len())?;
         let prepare = Event { metadata, ..Event::bare(stream, PREPARED, payload) };
         let submission = Submission { expectations, ..attempt.of(vec![prepare]) };
-        self.append(call.checked(), Append { seen, ..submission.into() }).await
+        self.append(call.checked(), Append { seen, regions, ..submission.into() }).await
     }
 
     /// Ends a transaction whose prepare this node holds.
@@ -270,12 +272,7 @@ fn packed(shard: &Shard, prepare: &PlacedEvent) -> Result<Bytes, Refusal> {
 fn decided(stream: String, revision: u64, kind: &str, mut events: Vec<Event>) -> Submission {
     events.push(Event::bare(stream.clone(), kind, Bytes::new()));
     let expectations = vec![Expectation { stream, expected: Expected::Revision(revision) }];
-    Submission {
-        request: Request { producer: None, events },
-        expectations,
-        condition: None,
-        first_sent: None,
-    }
+    Submission { expectations, ..Request { producer: None, events }.into() }
 }
 
 /// Returns true if the events end with the record of a commit.
