@@ -47,7 +47,7 @@ pub fn sync_latency(folder: &Path, within: Duration) -> anyhow::Result<Histogram
     let file = tempfile::tempfile_in(folder).context("make a file for the baseline")?;
     let started = Instant::now();
     let mut latency = empty();
-    while started.elapsed() < within {
+    while latency.is_empty() || started.elapsed() < within {
         file.write_all_at(&[7; 4096], 0).context("write for the baseline")?;
         let asked = Instant::now();
         file.sync_data().context("fdatasync for the baseline")?;
@@ -76,7 +76,7 @@ fn repeat(
     let started = Instant::now();
     let cpu = cpu::used()?;
     let mut times = 0u32;
-    while started.elapsed() < within {
+    while times == 0 || started.elapsed() < within {
         write(&file).context("write for the baseline")?;
         file.sync_data().context("fdatasync for the baseline")?;
         times += 1;
@@ -93,10 +93,12 @@ mod tests {
     #[test]
     fn a_batch_counts_as_its_events() -> anyhow::Result<()> {
         let folder = tempfile::tempdir()?;
-        let measured = measure(folder.path(), 1000, 16, Duration::from_millis(50))?;
-        assert!(measured.syncs > 0.0);
-        assert!(measured.plain >= 1000.0, "{measured:?}");
-        assert!(!sync_latency(folder.path(), Duration::from_millis(50))?.is_empty());
+        let started = Instant::now();
+        let measured = measure(folder.path(), 1000, 16, Duration::ZERO)?;
+        let seconds = started.elapsed().as_secs_f64();
+        assert!(measured.syncs * seconds >= 1.0, "{measured:?}");
+        assert!(measured.plain * seconds >= 1000.0, "{measured:?}");
+        assert_eq!(sync_latency(folder.path(), Duration::ZERO)?.len(), 1);
         Ok(())
     }
 }
