@@ -153,12 +153,7 @@ fn write_ack<'a>(out: &'a mut Out, ack: &Result<Ack, Fault>) -> &'a mut Out {
 
 /// Returns the append of events that expects nothing.
 pub(super) fn submission(producer: Option<ProducerTag>, events: Vec<Event>) -> Submission {
-    Submission {
-        request: Request { producer, events },
-        expectations: Vec::new(),
-        condition: None,
-        first_sent: None,
-    }
+    Request { producer, events }.into()
 }
 
 /// Returns the id under which a producer writes one stream.

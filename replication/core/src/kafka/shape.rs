@@ -105,12 +105,7 @@ impl Shape {
         };
         let expectations =
             empty.into_iter().map(|stream| (stream, 0)).chain(own).map(expect).collect();
-        Submission {
-            request: Request { producer: None, events },
-            expectations,
-            condition: None,
-            first_sent: None,
-        }
+        Submission { expectations, ..Request { producer: None, events }.into() }
     }
 }
 

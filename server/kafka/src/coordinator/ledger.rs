@@ -187,12 +187,7 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
             expectations.extend(self.become_owner(gateway).await?);
         }
         let events = along.events.into_iter().chain([record]).collect();
-        let submission = Submission {
-            request: Request { producer: None, events },
-            expectations,
-            condition: None,
-            first_sent: None,
-        };
+        let submission = Submission { expectations, ..Request { producer: None, events }.into() };
         // The state was decided here, so a node that no longer leads must not pass it on.
         let call = Call {
             is_forwarded: true,

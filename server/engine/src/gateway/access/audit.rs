@@ -153,12 +153,7 @@ impl Gateway {
         Box::pin(async move {
             for some in records.chunks(self.settings().limits.append_events.min(WAITING_MAX)) {
                 let request = Request { producer: None, events: some.iter().map(event).collect() };
-                let submission = Submission {
-                    request,
-                    expectations: Vec::new(),
-                    condition: None,
-                    first_sent: None,
-                };
+                let submission = Submission::from(request);
                 self.append(Call::new(self.own_pass(), Some(within)).checked(), submission.into())
                     .await?;
             }
