@@ -232,6 +232,8 @@ bugs! {
     HeirDoesNotWait = "heir-does-not-wait",
     /// A region on standby accepts appends, which are lost when it leaves (law 1).
     StandbyAppends = "standby-appends",
+    /// A region that is leaving still writes the records of its groups, and the last ones are lost (law 1).
+    LeavingAppends = "leaving-appends",
     /// A region decides alone against a change that it had agreed to (law 6).
     AloneForgetsAgreement = "alone-forgets-agreement",
     /// A new log of a region is taken for the one that the region was founded with (law 6).
@@ -396,6 +398,7 @@ impl Bug {
         Self::SettledUnheard,
         Self::HeirDoesNotWait,
         Self::StandbyAppends,
+        Self::LeavingAppends,
         Self::AloneForgetsAgreement,
         Self::NewLifeIsFounder,
         Self::NameReusedEarly,

@@ -228,6 +228,7 @@ fn every_kind_of_change_keeps_its_bytes() {
                 life: crate::sample::life("eu", crate::Incarnation::of_restorer(7).0),
             },
         ),
+        ("change-leave", Change::Leave { region: region() }),
         ("change-promote", Change::Promote { region: region() }),
     ] {
         let vote =

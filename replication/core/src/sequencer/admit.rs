@@ -195,7 +195,7 @@ impl Sequencer {
     pub(super) fn forbids(&self, region: &Region, submission: &Submission) -> Option<Refusal> {
         let events = &submission.request.events;
         if let Some(why) = region.inactive()
-            && !(why == Inactive::Standby && events.iter().all(|event| self.gives_away(event)))
+            && !(why == Inactive::Standby && self.writes_on_standby(region, events))
         {
             return Some(Refusal::Inactive { region: self.own.region.clone(), why });
         }
@@ -219,8 +219,13 @@ impl Sequencer {
             .or_else(|| leap(region, submission))
     }
 
-    /// Returns true if the event only hands a home over, passes rights on, or is about a group. A region on standby still
-    /// does that.
+    fn writes_on_standby(&self, region: &Region, events: &[Event]) -> bool {
+        let is_leaving = region.membership().is_leaving(&self.own.region);
+        (!is_leaving || planted::is(Bug::LeavingAppends))
+            && events.iter().all(|event| self.gives_away(event))
+    }
+
+    /// Returns true if the event only hands a home over, passes rights on, or is about a group.
     fn gives_away(&self, event: &Event) -> bool {
         use SystemStream::*;
         match SystemStream::of(&event.stream) {

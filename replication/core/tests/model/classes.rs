@@ -119,7 +119,7 @@ impl World {
                 Expected::Exists | Expected::Any => None,
             });
             for (nth, event) in (0..).zip(&request.events) {
-                if !event.is_of_the_store() {
+                if !event.is_of_the_store() || anabranch_core::kafka::is_ledger(&event.stream) {
                     let dot = Dot {
                         origin: promised.receipt.origin.clone(),
                         seq: promised.receipt.first.plus(nth),

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::atlas::members::{Change, Members, Status};
+use anabranch_core::kafka::GROUP_PREFIX;
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Bundle, Context, Dot, Incarnation, Origin, RegionName, Seq};
+use anabranch_core::{Bundle, Context, Dot, Event, Incarnation, Origin, RegionName, Seq};
 
 use crate::site::Site;
 use crate::world::World;
@@ -63,8 +64,13 @@ impl World {
             (Some(Status::Member), 0..3) if members.is_standby(&region) => {
                 Change::Promote { region }
             }
+            (Some(Status::Member), 3..9)
+                if members.is_standby(&region) && !members.is_leaving(&region) =>
+            {
+                Change::Leave { region }
+            }
             (Some(Status::Member), _)
-                if members.is_standby(&region) && here.unheard().is_empty() =>
+                if members.is_leaving(&region) && here.unheard().is_empty() =>
             {
                 let last = here.frontier().seq(&life);
                 let mut others = self.sites.iter().filter(|site| members.has_life(&site.origin));
@@ -111,6 +117,16 @@ impl World {
             );
         }
         self.submit(at, events.into_iter().map(Submission::from).collect());
+    }
+
+    /// Lets a region on standby try to write a record of a Kafka group.
+    pub fn commit_offset(&mut self, at: usize) {
+        let Site { region, origin, .. } = &self.sites[at];
+        if region.membership().is_standby(&origin.region) {
+            let stream = format!("{GROUP_PREFIX}carts/{}", origin.region);
+            self.commit_votes(at);
+            self.submit(at, vec![Event::bare(stream, "State", "{}".into()).into()]);
+        }
     }
 
     /// Lets `at` park the only other member without asking it, if it may.

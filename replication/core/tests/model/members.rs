@@ -21,6 +21,7 @@ impl World {
                     self.receive_digest();
                     self.receive_digest();
                     self.inherit(at);
+                    self.commit_offset(at);
                 }
                 self.import(at);
                 self.commit(at);

@@ -70,6 +70,10 @@ impl Gateway {
 
 /// Returns the next appends. Rights come before homes, because only the home of a counter can pass them on.
 fn gifts(region: &Region, own: &RegionName, to: &RegionName) -> Vec<Append> {
+    // The heir takes the homes and groups that have arrived since the last hand-over.
+    if region.membership().is_leaving(own) {
+        return Vec::new();
+    }
     let mut rights = region.rights().all(own);
     rights.retain(|(counter, _)| {
         region.homes().of(&counter.stream).is_none_or(|home| home.region == *own)

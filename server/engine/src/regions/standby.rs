@@ -64,7 +64,14 @@ impl Procedure<'_> {
             // After any change, the region is checked again: it may have been promoted in between.
             let wish = |state: &Region, _: &Links| {
                 self.check_holders(state, terms)?;
-                Ok((state.membership().change() == before).then(|| self.sealing("it has left")))
+                let members = state.membership();
+                // On standby, the region still acknowledges the commits of its groups, which a seal could lose.
+                let next = if members.is_leaving(self.region) {
+                    self.sealing("it has left")
+                } else {
+                    Change::Leave { region: self.region.clone() }
+                };
+                Ok((members.change() == before).then_some(next))
             };
             self.decide(&Deciders::Majority, wish).await?;
         }

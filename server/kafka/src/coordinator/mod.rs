@@ -246,11 +246,8 @@ impl Coordinator {
                 let is_shared =
                     matches!(request, group::Request::Pend(..) | group::Request::Keep(_))
                         && asking_region(gateway, &question).is_some();
-                let is_commit = matches!(request, group::Request::Commit(..));
+                let regions = question.regions.max(if is_shared { 2 } else { 1 });
                 let answer = self.handle_group(gateway, &question, request).await?;
-                // A region on standby may be leaving, and its last events then reach no other region.
-                let may_be_last = is_commit && is_on_standby(gateway);
-                let regions = question.regions.max(if is_shared || may_be_last { 2 } else { 1 });
                 if !await_regions(gateway, regions).await {
                     return Err(Trouble::RegionsShort(regions));
                 }

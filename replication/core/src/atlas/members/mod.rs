@@ -13,7 +13,8 @@
 //! ```
 //!
 //! A new region is a *guest* until it has caught up. A region whose log is gone for good is *sealed*.
-//! Parked and sealed regions are *absent*. A member on *standby* accepts no appends.
+//! Parked and sealed regions are *absent*. A member on *standby* accepts no appends, but keeps the
+//! records of its groups. One that is *leaving* writes only votes.
 //!
 //! A sealed region can be invited again, with a new log. Its old log is then a *former life*. The
 //! inviter holds all events of that life that will ever come, and so does every region that holds the
@@ -265,6 +266,10 @@ impl Members {
     pub fn is_standby(&self, region: &RegionName) -> bool {
         self.regions.get(region).is_some_and(|entry| entry.is_standby)
     }
+    /// Returns true if the region is about to be sealed, and writes only votes.
+    pub fn is_leaving(&self, region: &RegionName) -> bool {
+        self.last_change_of(region).is_some_and(|last| matches!(last.what, Change::Leave { .. }))
+    }
     /// Returns true if the region is a member that accepts appends.
     pub fn is_active(&self, region: &RegionName) -> bool {
         self.has(region) && !self.is_standby(region)
@@ -371,7 +376,9 @@ impl Members {
                     && self.has(heir)
                     && heir != region
             }
-            Change::StandBy { .. } | Change::Promote { .. } => self.has(region),
+            Change::StandBy { .. } | Change::Leave { .. } | Change::Promote { .. } => {
+                self.has(region)
+            }
             Change::Restore { life } => life.incarnation.is_of_restorer(),
         }
     }
@@ -496,7 +503,7 @@ impl Members {
                 entry.status = Status::Sealed;
                 entry.sealed = Some((change, heir.clone()));
             }
-            Change::StandBy { .. } => entry.is_standby = true,
+            Change::StandBy { .. } | Change::Leave { .. } => entry.is_standby = true,
             Change::Promote { .. } => entry.is_standby = false,
             Change::Restore { life } => self.restore(life, stamp),
         }

@@ -73,6 +73,11 @@ pub enum Change {
         /// Name of the region.
         region: RegionName,
     },
+    /// The member on standby is about to be sealed, and writes only votes. Any later change of it ends that.
+    Leave {
+        /// Name of the region.
+        region: RegionName,
+    },
     /// The member accepts appends again.
     Promote {
         /// Name of the region.
@@ -101,6 +106,7 @@ impl Change {
             Self::Invite { region, .. }
             | Self::Seal { region, .. }
             | Self::StandBy { region }
+            | Self::Leave { region }
             | Self::Promote { region } => region,
         }
     }
@@ -129,6 +135,11 @@ impl Change {
                 json["heir"] = heir.as_str().into();
             }
             Self::StandBy { region } => json["standby"] = region.as_str().into(),
+            // Version 0.3 counts the vote as one for standby.
+            Self::Leave { region } => {
+                json["standby"] = region.as_str().into();
+                json["leaving"] = true.into();
+            }
             Self::Restore { life } => json["restore"] = life_to_text(life).into(),
             Self::Promote { region } => json["promote"] = region.as_str().into(),
         }
@@ -157,6 +168,9 @@ impl Change {
                 "invite" => Self::Invite { region: name(json, key)?, gossip: addresses(json)? },
                 "seal" => {
                     Self::Seal { region: name(json, key)?, heir: name(json, "heir")?, why: why() }
+                }
+                "standby" if json.contains_key("leaving") => {
+                    Self::Leave { region: name(json, key)? }
                 }
                 "standby" => Self::StandBy { region: name(json, key)? },
                 "promote" => Self::Promote { region: name(json, key)? },
@@ -195,6 +209,7 @@ impl fmt::Display for Change {
                 write!(f, "{region} is removed, and {heir} is its successor")
             }
             Self::StandBy { .. } => write!(f, "{region} is on standby"),
+            Self::Leave { .. } => write!(f, "{region} is leaving"),
             Self::Restore { .. } => write!(f, "{region} is restored, and is the only member"),
             Self::Promote { .. } => write!(f, "{region} accepts appends"),
         }
