@@ -1,5 +1,6 @@
 mod conditions;
 mod residency;
+mod standby;
 
 use std::time::Duration;
 
