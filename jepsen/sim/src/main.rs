@@ -161,8 +161,8 @@ fn settings(args: &Args, seed: u64) -> Settings {
 fn one(args: &Args, seed: u64) -> anyhow::Result<bool> {
     bugs::plant(&args.plant)?;
     if args.json {
-        // The limit is eighty times what a simulated second usually takes.
-        still::bound_processor_time(60 + 4 * args.seconds).context("limit the processor time")?;
+        // On a slow machine, a run with ten times the load can take 5 s for each second of work.
+        still::bound_processor_time(60 + 25 * args.seconds).context("limit the processor time")?;
     }
     let mut settings = settings(args, seed);
     let mut findings = match run(&settings) {
