@@ -58,6 +58,8 @@ def check_case(case: list[dict[str, Any]], cluster: Regions, client: Popen[str])
             gate.set(*step["args"])
         elif step["do"] == "kill":
             cluster.kill(*step["args"])
+        elif step["do"] == "start":
+            cluster.start(*step["args"])
         elif step["do"] == "connect":
             check(step | {"args": [endpoints]}, client)
         else:

@@ -260,7 +260,8 @@ export class Attempts {
     }
   }
 
-  private outcome(error: Error): Error {
+  /** Returns the error of a call that ends with this refusal. */
+  outcome(error: Error): Error {
     if (!this.inDoubt) return error;
     return new Unknown(`an attempt was not answered; the last failure: ${error.message}`, this.key, error);
   }

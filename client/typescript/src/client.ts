@@ -7,7 +7,7 @@ import * as check from "./checks.js";
 import { Classes } from "./classes.js";
 import { Conflicts, STANDINGS } from "./conflicts.js";
 import { toDot } from "./dots.js";
-import { RegionsShort, Unknown, Withheld } from "./errors.js";
+import { Refused, RegionsShort, Unknown, Withheld } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
 import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
 import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
@@ -129,6 +129,14 @@ export class Client {
     attempts.inDoubt = true;
     const stays = isCheckedHere(key.request) && !key.expectElsewhere;
     attempts.mayMove = Boolean(options.retryElsewhere) && !stays;
+    // The first token needs fewer events than the session now has, but it may need some that were given up.
+    if (this.calls.session.gaveUpAt > key.firstSent) {
+      try {
+        key.request.sessionToken = Buffer.concat(await this.calls.tokens());
+      } catch (error) {
+        throw error instanceof Refused ? attempts.outcome(error) : error;
+      }
+    }
     return this.send(key, [], timeoutMs, attempts);
   }
 

@@ -190,14 +190,14 @@ class Attempts:
             if QUERY_FIELDS.fullmatch(refusal.invalid.field):
                 message += "; queries and conditions need nodes of release 0.3.0 or later"
             other = NoDefinition if error.code() == Code.NOT_FOUND else Refused
-            raise self._outcome(KINDS.get(reason, other)(message, refusal)) from None
+            raise self.outcome(KINDS.get(reason, other)(message, refusal)) from None
         # Waiting does not repair damaged data, so each node is asked only once.
         damaged = error.code() == Code.DATA_LOSS
         if damaged and self._failures + 1 >= len(self.region.all) and not (self._is_free() and self._untried_regions):
-            raise self._outcome(Refused(message)) from None
+            raise self.outcome(Refused(message)) from None
         failure = Unavailable(message, refusal)
         if self.fails_fast and (reason == "home_unreachable" or (reason == "overload" and not self.in_doubt)):
-            raise self._outcome(failure) from None
+            raise self.outcome(failure) from None
         await self.move_on(failure, hopeless=never_sent or damaged or self._is_silent or reason in ASK_ELSEWHERE)
 
     async def move_on(self, failure: Unavailable, *, hopeless: bool = False) -> None:
@@ -235,7 +235,7 @@ class Attempts:
     async def _excluded(self, refused: Withheld) -> None:
         """Leaves a fallback region that does not hold the payloads. The own region's refusal is final."""
         if not (self.is_away() and self._is_free()):
-            raise self._outcome(refused) from None
+            raise self.outcome(refused) from None
         self.failure = self._behind = Unavailable(f"in a fallback region: {refused}", refused.refusal)
         self._began = None
         self._leave_region()
@@ -244,7 +244,7 @@ class Attempts:
     async def _wait(self, at_least: float) -> None:
         pause = at_least * random.uniform(1, 1.5)
         if time.monotonic() + pause >= self._deadline:
-            raise self._outcome(self.failure) from None
+            raise self.outcome(self.failure) from None
         await sleep(pause)
         _cancel.check()
 
@@ -257,7 +257,7 @@ class Attempts:
             # This write has to stay. Later ones need not end in doubt too.
             self._regions.leave(self.region, following)
             if self.fails_fast:
-                raise self._outcome(self.failure) from None
+                raise self.outcome(self.failure) from None
             return
         self.region = following
         self.node = following.current
@@ -267,7 +267,8 @@ class Attempts:
             self._untried_regions -= 1
             self._failures = 0
 
-    def _outcome(self, refused: Refused) -> Refused | Unknown:
+    def outcome(self, refused: Refused) -> Refused | Unknown:
+        """Returns the error of a call that ends with this refusal."""
         if self.in_doubt:
             return Unknown(f"an attempt was not answered; the last failure: {refused}", self.key, refused)
         return refused

@@ -19,7 +19,7 @@ from ._calls import Calls, Method
 from ._classes import Classes
 from ._conflicts import STANDINGS, Conflicts
 from ._dots import dot_of
-from ._errors import RegionsShort, Unknown
+from ._errors import Refused, RegionsShort, Unknown
 from ._health import Health
 from ._member import HELD_MAX, Member
 from ._nodes import Node, Nodes
@@ -191,6 +191,12 @@ class Client:
         attempts.in_doubt = True
         stays = _is_checked_here(key._request) and not key._expect_elsewhere
         attempts.may_move = attempts.move_in_doubt = retry_elsewhere and not stays
+        # The first token needs fewer events than the session now has, but it may need some that were given up.
+        if self._calls.session.gave_up_at > key._first_sent:
+            try:
+                key._request.session_token = b"".join(await self._calls.tokens())
+            except Refused as refused:
+                raise attempts.outcome(refused) from None
         return await self._send(key, [], self._calls.timeout, attempts)
 
     def update(

@@ -3,6 +3,7 @@
 Tokens are opaque, but several tokens in a row are a valid token. The token of an answer covers the tokens of
 its request, and replaces them. So a session holds one token for each call that ran at the same time.
 """
+import math
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from threading import Lock
@@ -21,6 +22,7 @@ def _most(tokens: list[bytes]) -> int:
 class Session:
     def __init__(self, token: bytes = b"") -> None:
         self._tokens = {token} if token else set()
+        self.gave_up_at: float = -math.inf  # monotonic time of the last `give_up`
         # A fork copies a lock, but not the thread that would release it.
         self._changing = PerProcess(Lock)
         self._combining = PerProcess(Lock)
