@@ -1,6 +1,7 @@
 //! Appends in two phases with real processes, and the commands of docs/develop/two-phase-commit.md.
 
-use anabranch_client::event;
+use anabranch_client::wire::transactions_client::TransactionsClient;
+use anabranch_client::{event, wire};
 
 use crate::deleting::is_in_log;
 use crate::groups::client;
@@ -49,6 +50,31 @@ async fn events_for_a_stream_with_a_home_are_prepared_there() {
     in_eu.commit(&ticket).await.unwrap();
     let written = in_eu.read_stream("deed-1").collect().await.unwrap();
     assert_eq!(written[0].dot.origin.region.as_str(), "us");
+}
+
+#[tokio::test]
+async fn the_retry_of_a_prepare_gets_the_first_ticket_after_the_home_has_changed() {
+    let (_dir, [eu, us]) = two_regions();
+    agree(&us);
+    at(&us, "homes declare deed us --wait");
+    agree(&us);
+    let signed =
+        wire::NewEvent { stream: "deed-1".into(), r#type: "Signed".into(), ..Default::default() };
+    let request = wire::PrepareTransactionRequest {
+        name: "job".into(),
+        events: vec![signed],
+        id: vec![7; 16].into(),
+        ..Default::default()
+    };
+    let mut in_eu = TransactionsClient::connect(eu.endpoint.clone()).await.unwrap();
+    let first = in_eu.prepare(request.clone()).await.unwrap().into_inner().ticket;
+    for change in ["homes move deed eu --wait", "homes end deed --wait"] {
+        at(&us, change);
+        agree(&us);
+        let retry = wire::PrepareTransactionRequest { first_sent_ms_ago: 1, ..request.clone() };
+        assert_eq!(in_eu.prepare(retry).await.unwrap().into_inner().ticket, first, "{change}");
+    }
+    assert_eq!(client("eu", &eu).in_doubt("").await.unwrap().len(), 1);
 }
 
 #[tokio::test]

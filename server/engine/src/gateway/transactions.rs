@@ -77,9 +77,12 @@ impl Gateway {
         let home = shard.state().region(|region| {
             events.iter().find_map(|event| Some(region.homes().of(&event.stream)?.region.clone()))
         });
-        let region = home.as_ref().unwrap_or(self.identity().region());
-        let stream =
-            names::stream_for(&call.pass, shard, check_group("name", &name)?, region).await?;
+        let name = check_group("name", &name)?;
+        // After the home: a node that shows a change of the home also shows the attempts before it.
+        let earlier =
+            attempt.id.and_then(|id| names::region_of_attempt(&call.pass, shard, name, id));
+        let region = earlier.as_ref().or(home.as_ref()).unwrap_or(self.identity().region());
+        let stream = names::stream_for(&call.pass, shard, name, region).await?;
         let limits = &self.settings().limits;
         check(&decided(stream.clone(), 0, COMMITTED, events.clone()).into(), limits)?;
         self.check_payloads(shard, &call.pass.account, &events).await?;

@@ -3,7 +3,7 @@
 //! A name without a user is shared. It comes from a caller that is not a user, or from an earlier version.
 
 use anabranch_core::atlas::access::{Rule, Streams, Verb};
-use anabranch_core::{Refusal, RegionName, groups, prepared};
+use anabranch_core::{EventId, Refusal, RegionName, groups, prepared};
 use anabranch_log::store::PlacedEvent;
 
 use super::{events_of, unreadable};
@@ -42,6 +42,23 @@ fn may_commit(pass: &Pass, shard: &Shard, prepare: &PlacedEvent) -> Result<bool,
     }
     Ok(!prepare.event.is_withheld()
         && events_of(shard, prepare)?.iter().all(|event| pass.may_on(Verb::Append, &event.stream)))
+}
+
+/// Returns the region in whose stream an earlier attempt was prepared. The home may have changed since, and an id is
+/// recognised only within one stream.
+pub(super) fn region_of_attempt(
+    pass: &Pass,
+    shard: &Shard,
+    name: &str,
+    id: EventId,
+) -> Option<RegionName> {
+    let name = pass.transaction_name(name);
+    shard.state().region(|region| {
+        let has_it = |writer: &&RegionName| {
+            region.receipt_of_event(&prepared::stream_of(&name, writer), id).is_some()
+        };
+        region.heads().map(|(origin, _)| &origin.region).find(has_it).cloned()
+    })
 }
 
 /// Returns the stream for a caller's prepare. A shared transaction in doubt may be the caller's own, and then still
