@@ -164,7 +164,9 @@ fn check_outcome(verdict: &mut Verdict, truth: &Truth<'_>, number: usize, attemp
             (is_match || truth.may_delete_what_was_read(dot, condition))
                 && !condition.after.covers_dot(dot)
         });
-        verdict.check(has_cause, || format!("{dot} is no cause to refuse {attempt:?}"));
+        verdict.check(has_cause, || {
+            format!("{dot} is no cause to refuse {attempt:?}; it is {:?}", truth.stored(dot))
+        });
         verdict.reach("a failed condition", 1);
     }
 }

@@ -137,6 +137,19 @@ fn a_deletion_must_fail_a_writer_who_has_read_its_stream_and_no_writer_without_a
 }
 
 #[test]
+fn a_deletion_may_fail_a_cursor_that_depends_on_events_and_has_passed_none() {
+    let found = violations(|race| {
+        let given = race.held();
+        race.claim_after_deletion(Outcome::Failed(dot("eu", 2)));
+        let condition = race.condition(3);
+        condition.within = Within::Stream("seat-1".into());
+        condition.after =
+            Cursor::start(ReadOrder::Regional).with_given(given.clone(), given).context;
+    });
+    assert_eq!(found, "");
+}
+
+#[test]
 fn a_cursor_has_not_passed_an_event_that_took_a_passed_number_after_a_rollback() {
     let with_cursor = |event_stamp, is_held: bool| {
         violations(|race| {

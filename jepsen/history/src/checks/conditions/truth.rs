@@ -140,12 +140,10 @@ impl<'a> Truth<'a> {
     /// Returns true if the event is a marker that may fail the condition. After a purge, a node cannot tell which
     /// streams a writer has read.
     pub fn may_delete_what_was_read(&self, dot: &Dot, condition: &Condition) -> bool {
-        let has_read = match condition.within {
-            Within::Stream(_) => !condition.after.is_empty(),
-            Within::All | Within::Category(_) => !condition.after.given().is_empty(),
-        };
-        has_read
-            && self.marker(dot).is_some_and(|one| one.matches(&Query::default(), &condition.within))
+        let Condition { after, within, .. } = condition;
+        let has_read =
+            !after.given().is_empty() || (matches!(within, Within::Stream(_)) && !after.is_empty());
+        has_read && self.marker(dot).is_some_and(|one| one.matches(&Query::default(), within))
     }
 
     /// Returns the markers that delete an event. Those that are deleted themselves may be purged, and are left out.
@@ -158,6 +156,11 @@ impl<'a> Truth<'a> {
         let event = &self.log.get(dot).filter(|one| is_marker(&one.event.kind))?.event;
         let tags = event.tags().map(str::to_owned).collect();
         Some(Tagged { stream: event.stream.to_string(), kind: event.kind.to_string(), tags })
+    }
+
+    /// Returns the event of the log with this dot.
+    pub fn stored(&self, dot: &Dot) -> Option<&'a Stored> {
+        self.log.get(dot).copied()
     }
 
     pub fn is_in(&self, dot: &Dot, categories: &[&str]) -> bool {
