@@ -27,7 +27,7 @@ pub type Pair = (String, String);
 pub enum Gaps {
     /// Kinds of faults.
     Faults,
-    /// Permitted pairs.
+    /// Permitted pairs, and situations that were reached too seldom.
     Pairs,
 }
 
@@ -71,6 +71,8 @@ pub struct Coverage {
     pub facts: BTreeMap<String, u64>,
     /// Number of times that the runs reached each situation that a law needs.
     pub reached: BTreeMap<String, u64>,
+    /// For each situation, the features and faults that all runs had which reached it.
+    pub causes: BTreeMap<String, BTreeSet<String>>,
     /// Pairs that have met in a run.
     pub pairs: BTreeSet<Pair>,
     /// Number of runs that were made twice.
@@ -91,8 +93,14 @@ impl Coverage {
         for (law, facts) in &outcome.facts {
             *self.facts.entry(law.clone()).or_default() += facts;
         }
+        let present: BTreeSet<String> =
+            outcome.features.iter().chain(outcome.struck.keys()).cloned().collect();
         for (what, times) in &outcome.reached {
             *self.reached.entry(what.clone()).or_default() += times;
+            if *times > 0 {
+                let causes = self.causes.entry(what.clone()).or_insert_with(|| present.clone());
+                causes.retain(|name| present.contains(name));
+            }
         }
     }
 
@@ -111,9 +119,11 @@ impl Coverage {
     /// Returns the first of `seeds` whose plan would fill one of the gaps, if there are any.
     pub fn seed_to_fill(&self, gaps: Gaps, like: &Job, mut seeds: Range<u64>) -> Option<u64> {
         let unmet = self.unmet_pairs();
+        let rare: Vec<&BTreeSet<String>> =
+            self.rare_situations().filter_map(|(what, _)| self.causes.get(what)).collect();
         let has_gaps = match gaps {
             Gaps::Faults => !self.rare_faults(1).is_empty(),
-            Gaps::Pairs => !unmet.is_empty(),
+            Gaps::Pairs => !unmet.is_empty() || !rare.is_empty(),
         };
         let fills = |seed: &u64| {
             let lasts = Duration::from_secs(like.seconds);
@@ -124,10 +134,19 @@ impl Coverage {
             let faults = Vec::from_iter(plan.active().map(|(_, fault)| fault.what.kind().slug()));
             match gaps {
                 Gaps::Faults => faults.iter().any(|kind| !self.struck.contains_key(kind)),
-                Gaps::Pairs => pairs(&features, &faults).iter().any(|pair| unmet.contains(pair)),
+                Gaps::Pairs => {
+                    let is_planned =
+                        |name: &String| features.contains(name) || faults.contains(name);
+                    pairs(&features, &faults).iter().any(|pair| unmet.contains(pair))
+                        || rare.iter().any(|causes| causes.iter().all(is_planned))
+                }
             }
         };
         has_gaps.then(|| seeds.find(fills))?
+    }
+
+    fn rare_situations(&self) -> impl Iterator<Item = (&String, &u64)> {
+        self.reached.iter().filter(|(_, times)| **times < REACHED_LEAST)
     }
 
     fn unmet_pairs(&self) -> BTreeSet<Pair> {
@@ -155,7 +174,7 @@ impl Coverage {
                 missing.push(format!("the law '{law}' was not tested"));
             }
         }
-        for (what, times) in self.reached.iter().filter(|(_, times)| **times < REACHED_LEAST) {
+        for (what, times) in self.rare_situations() {
             missing.push(format!(
                 "'{what}' was reached {times} times, at least {REACHED_LEAST} are needed"
             ));
@@ -183,6 +202,7 @@ mod tests {
             struck: Kind::all().map(|kind| (kind.slug(), STRIKES_LEAST)).collect(),
             facts: [("durable".to_owned(), 1)].into(),
             reached: [("a hand-over".to_owned(), REACHED_LEAST)].into(),
+            causes: BTreeMap::new(),
             pairs: &pairs_of_features() | &pairs_with_faults(),
             twice: 10,
         };
@@ -194,6 +214,30 @@ mod tests {
         coverage.pairs.remove(&("access".to_owned(), "purging".to_owned()));
         assert_eq!(coverage.missing().len(), 5, "{:?}", coverage.missing());
         assert!(coverage.missing().contains(&"access and purging never met".to_owned()));
+    }
+
+    #[test]
+    fn a_rare_situation_gets_seeds_that_plan_what_its_runs_had_in_common() {
+        let like: Job = "0 24".parse().unwrap();
+        let pairs = &pairs_of_features() | &pairs_with_faults();
+        let mut coverage = Coverage { pairs, ..Coverage::default() };
+        let run = |feature: &str, times| Outcome {
+            features: vec![feature.to_owned(), "backups".to_owned()],
+            struck: [("pause".to_owned(), 1)].into(),
+            reached: [("a restore".to_owned(), times)].into(),
+            ..Outcome::default()
+        };
+        coverage.add(&run("access", 1));
+        coverage.add(&run("kafka", 1));
+        let plans_both = |seed: &u64| {
+            let draw = Draw::of(*seed, Duration::from_secs(24), &like.choice).unwrap();
+            draw.features.iter().any(|one| one.name() == "backups")
+                && draw.plan.active().any(|(_, one)| one.what.kind().slug() == "pause")
+        };
+        let seed = (0..1000).find(plans_both).unwrap();
+        assert_eq!(coverage.seed_to_fill(Gaps::Pairs, &like, 0..1000), Some(seed));
+        coverage.add(&run("access", REACHED_LEAST));
+        assert_eq!(coverage.seed_to_fill(Gaps::Pairs, &like, 0..1000), None);
     }
 
     #[test]
