@@ -165,7 +165,7 @@ fn check_outcome(verdict: &mut Verdict, truth: &Truth<'_>, number: usize, attemp
                 && !condition.after.covers_dot(dot)
         });
         verdict.check(has_cause, || {
-            format!("{dot} is no cause to refuse {attempt:?}; it is {:?}", truth.stored(dot))
+            format!("{dot} is not a cause to refuse {attempt:?}; it is {:?}", truth.stored(dot))
         });
         verdict.reach("a failed condition", 1);
     }

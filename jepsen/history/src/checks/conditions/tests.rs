@@ -133,7 +133,7 @@ fn a_deletion_must_fail_a_writer_who_has_read_its_stream_and_no_writer_without_a
     };
     assert_eq!(after_reading(Outcome::Failed(dot("eu", 2))), "");
     assert!(after_reading(Outcome::Acknowledged(dot("eu", 3))).contains("has read"));
-    finds("no cause", |race| race.claim_after_deletion(Outcome::Failed(dot("eu", 2))));
+    finds("not a cause", |race| race.claim_after_deletion(Outcome::Failed(dot("eu", 2))));
 }
 
 #[test]
@@ -176,10 +176,10 @@ fn wrong_decisions_are_found() {
     finds("was written after", |race| race.claim(Outcome::Acknowledged(dot("eu", 2))));
     finds("is strict", |race| race.condition(0).strict = true);
     finds("before its cursor", |race| race.condition(0).after = race.held());
-    finds("no cause", |race| race.condition(2).after = race.held());
-    finds("no cause", |race| race.condition(2).query = query("b"));
-    finds("no cause", |race| race.claim(Outcome::Failed(dot("eu", 9))));
-    finds("no cause", |race| race.claim_after_deletion(Outcome::Failed(dot("eu", 1))));
+    finds("not a cause", |race| race.condition(2).after = race.held());
+    finds("not a cause", |race| race.condition(2).query = query("b"));
+    finds("not a cause", |race| race.claim(Outcome::Failed(dot("eu", 9))));
+    finds("not a cause", |race| race.claim_after_deletion(Outcome::Failed(dot("eu", 1))));
     finds("its retry", |race| race.decisions.attempts[0].retry_failed = Some(dot("eu", 1)));
     finds("the log has", |race| race.decisions.attempts[0].outcome = Outcome::Failed(dot("eu", 1)));
 }
