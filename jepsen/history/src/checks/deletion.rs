@@ -70,7 +70,12 @@ pub fn check(case: &Case<'_>, logs: &BTreeMap<String, Vec<Stored>>) -> Verdict {
                 .symmetric_difference(&shown)
                 .find(|dot| !(case.oracle.purges(region) && case.oracle.may_be_purged(dot)));
             verdict.check(odd.is_none(), || {
-                format!("the readers of {region} and the log of {node} disagree about {odd:?}")
+                let stored = log.iter().find(|one| odd == Some(&&one.dot));
+                let stream = stored.map(|one| &one.event.stream);
+                let verb = if odd.is_some_and(|dot| kept.contains(dot)) { "miss" } else { "get" };
+                format!(
+                    "against the log of {node}, readers of {region} {verb} {odd:?} of {stream:?}"
+                )
             });
         }
     }
