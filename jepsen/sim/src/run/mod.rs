@@ -398,7 +398,10 @@ impl Run {
         ]) {
             rested += self.await_quiet()?;
         }
-        self.rebuild();
+        // A node that leads again writes a record for each commit of Kafka's that was open when it last led.
+        if self.rebuild() && self.features.has(Feature::Kafka) {
+            self.await_quiet()?;
+        }
         let given_up = self.nemesis.given_up();
         let gone = self.nemesis.gone().clone();
         let sites: Arc<dyn Sites> = Arc::new(self.cluster.sites(&gone));
@@ -444,11 +447,9 @@ impl Run {
         regions.filter(|at| !given_up.contains(at)).map(region_name).collect()
     }
 
-    /// Makes nodes build their views again from purged logs, before the last reads.
-    fn rebuild(&mut self) {
-        if let Some(crashes) = &mut self.crashes {
-            crashes.rebuild(&mut self.cluster);
-        }
+    /// Makes nodes build their views again from purged logs, before the last reads. Returns true if one was restarted.
+    fn rebuild(&mut self) -> bool {
+        self.crashes.as_mut().is_some_and(|crashes| crashes.rebuild(&mut self.cluster))
     }
 
     /// Waits until the store writes no more by itself. Returns the time that this took.

@@ -68,8 +68,9 @@ impl Crashes {
         }
     }
 
-    /// Restarts most nodes that have a snapshot, without their checkpoints, states and indexes.
-    pub fn rebuild(&mut self, cluster: &mut Cluster) {
+    /// Restarts most nodes that have a snapshot, without their checkpoints, states and indexes. Returns true if it
+    /// restarted one.
+    pub fn rebuild(&mut self, cluster: &mut Cluster) -> bool {
         let seats = cluster.seats().filter(|seat| seat.serves());
         let purged = seats.filter(|seat| !seat.storage.snapshot_files().is_empty());
         for at in purged.map(|seat| seat.at).collect::<Vec<NodeAt>>() {
@@ -82,5 +83,6 @@ impl Crashes {
                 *self.reached.entry(REBUILT).or_default() += 1;
             }
         }
+        self.reached[REBUILT] > 0
     }
 }
