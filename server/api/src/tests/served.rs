@@ -199,9 +199,15 @@ async fn a_request_that_cannot_be_read_is_the_callers_fault_and_says_what_is_wro
     assert!(said.actual > said.limit, "{said:?}");
     let health = |service: &str| HealthCheckRequest { service: service.to_owned() };
     let mut client = HealthClient::new(cluster.channel(0).await);
+    // A node updates its health in the background, so a new one may not report it yet.
+    let late = Instant::now() + SOON;
     for service in ["", "anabranch.v1.Events", "anabranch.v1.Cluster"] {
-        let answer = client.check(health(service)).await.unwrap().into_inner();
-        assert_eq!(answer.status(), ServingStatus::Serving, "{service:?}");
+        while client.check(health(service)).await.unwrap().get_ref().status()
+            != ServingStatus::Serving
+        {
+            assert!(Instant::now() < late, "{service:?} does not serve");
+            sleep(Duration::from_millis(20)).await;
+        }
     }
 }
 
