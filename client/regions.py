@@ -135,8 +135,8 @@ class Regions:
         done = self.operate(region, command)
         assert done.returncode == 0, done
 
-    def seal(self, region: str, by: str) -> None:
-        eventually(f"{region} is sealed", lambda: self.operate(by, f"regions seal {region}").returncode == 0)
+    def seal(self, region: str, by: str, flags: str = "") -> None:
+        eventually(f"{region} is sealed", lambda: self.operate(by, f"regions seal {region} {flags}").returncode == 0)
 
     def destroy(self, region: str) -> None:
         """Kills a region and deletes its data. Its nodes get new ids."""

@@ -60,6 +60,9 @@ def check_case(case: list[dict[str, Any]], cluster: Regions, client: Popen[str])
             cluster.kill(*step["args"])
         elif step["do"] == "start":
             cluster.start(*step["args"])
+        elif step["do"] == "remove":
+            # An earlier case keeps payloads in one region only.
+            cluster.seal(*step["args"], by="us", flags="--lose-payloads")
         elif step["do"] == "connect":
             check(step | {"args": [endpoints]}, client)
         else:

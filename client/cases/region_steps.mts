@@ -21,6 +21,7 @@ let batches: ReturnType<Client["follow"]>;
 let types: string[];
 let seen: Record<string, string[]>;
 let member: Promise<void>;
+let finishUpdate: () => Promise<unknown>;
 
 const camel = (name: string) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
 const snake = (name: string) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
@@ -89,6 +90,18 @@ const steps: Record<string, (args: any[], options: any) => unknown> = {
     };
     return (await Promise.all(Array.from({ length: buyers }, () => client.update(stream, decide)))).filter(Boolean).length;
   },
+  deciding([stream]) {
+    const [hasRead, mayDecide] = [barrier(2), barrier(2)];
+    const decide: Decide = async (history) => {
+      await hasRead();
+      await mayDecide();
+      return [event(stream, `After${history.at(-1)!.type}`, {})];
+    };
+    const updating = client.update(stream, decide, { expectElsewhere: true });
+    finishUpdate = () => mayDecide().then(() => updating);
+    return hasRead();
+  },
+  decided: () => finishUpdate(),
   consume([group, atOnce, count]) {
     seen = {};
     const allRun = barrier(atOnce);

@@ -81,6 +81,22 @@ class Steps:
 
         return sum(map(bool, await asyncio.gather(*(self.client.update(stream, decide) for _ in range(buyers)))))
 
+    async def deciding(self, stream: str) -> None:
+        has_read = asyncio.Event()
+        self.may_decide = asyncio.Event()
+
+        async def decide(history: list[Event]) -> list[NewEvent]:
+            has_read.set()
+            await self.may_decide.wait()
+            return [event(stream, f"After{history[-1].type}", {})]
+
+        self.updating = asyncio.create_task(self.client.update(stream, decide, expect_elsewhere=True))
+        await has_read.wait()
+
+    async def decided(self) -> None:
+        self.may_decide.set()
+        await self.updating
+
     def consume(self, group: str, at_once: int, count: int) -> None:
         self.seen: dict[str, list[str]] = {}
         all_run = Barrier(at_once)

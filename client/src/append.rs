@@ -288,20 +288,32 @@ impl Append {
         if self.events.is_empty() {
             return Err(AppendError::invalid("events", "is empty"));
         }
-        let deadline = Instant::now() + self.timeout + self.within;
+        let called = Instant::now();
+        let deadline = called + self.timeout + self.within;
         // An append that may have been written before must not be called refused.
         self.fail_fast &= self.retry_of.is_none() && self.first_sent.is_none();
         if !self.fail_fast {
             let slot = self.slot(deadline).await?;
-            return Sending::new(self, slot, deadline)?.run().await;
+            return Sending::new(self, slot, called, deadline)?.run().await;
         }
         let client = self.client.clone();
         let breaker = &client.base().breaker;
         breaker.lock().admit(Instant::now())?;
         let slot = unconstrained(self.slot(deadline)).now_or_never().ok_or_else(no_slot)??;
-        let result = Sending::new(self, slot, deadline)?.run().await;
+        let result = Sending::new(self, slot, called, deadline)?.run().await;
         breaker.lock().handle(Instant::now(), result.as_ref().err());
         result
+    }
+
+    /// Returns the token to send. An expected revision still needs the events that were given up after it was chosen,
+    /// because others can take their revisions.
+    fn session_token(&self, called: Instant) -> Bytes {
+        let session = self.client.session();
+        if self.expectations.iter().any(|one| matches!(one.expected, Expected::Revision(_))) {
+            session.to_send_as_of(self.retry_of.as_ref().map_or(Some(called), |key| key.first_sent))
+        } else {
+            session.to_send()
+        }
     }
 
     /// Returns a new producer sequence, or `None` if this append repeats one that has a sequence.
@@ -357,7 +369,13 @@ struct Sending {
 }
 
 impl Sending {
-    fn new(append: Append, slot: Option<Slot>, deadline: Instant) -> Result<Self, AppendError> {
+    fn new(
+        append: Append,
+        slot: Option<Slot>,
+        called: Instant,
+        deadline: Instant,
+    ) -> Result<Self, AppendError> {
+        let session_token = append.session_token(called);
         let client = append.client;
         let now = Instant::now();
         let expects = append.expectations.iter().any(|e| e.expected != Expected::Any)
@@ -394,7 +412,7 @@ impl Sending {
             regions: append.regions.0,
             regions_deadline_ms: 0,
             own_rights_only: append.own_rights_only,
-            session_token: client.session().to_send(),
+            session_token,
             session_deadline_ms: client.session_wait_ms(),
             first_sent_ms_ago: 0,
             done: append.done,

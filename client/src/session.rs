@@ -1,11 +1,13 @@
 //! Sessions: everything that a client has written and seen.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_core::refusal::WriteLost;
-use anabranch_core::{Context, DecodeError, SessionToken};
+use anabranch_core::{Context, DecodeError, Origin, Seq, SessionToken};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// Session of a client. Every region that the client uses first catches up with everything that the
 /// client has written and seen.
@@ -25,6 +27,8 @@ use parking_lot::Mutex;
 #[derive(Debug, Clone, Default)]
 pub struct Session {
     token: Arc<Mutex<SessionToken>>,
+    /// Last event of each origin that was given up, with the time of that.
+    given_up: Arc<Mutex<BTreeMap<Origin, (Seq, Instant)>>>,
 }
 
 /// Error for bytes that are not a session token.
@@ -68,9 +72,26 @@ impl Session {
     }
     /// Removes events that are lost, and keeps everything else that the session has seen.
     pub fn give_up(&self, lost: &WriteLost) {
-        lost.remove_from(&mut self.token.lock().context);
+        let mut token = self.token.lock();
+        let seen = token.context.seq(&lost.first.origin);
+        if seen >= lost.first.seq {
+            self.given_up.lock().insert(lost.first.origin.clone(), (seen, Instant::now()));
+        }
+        lost.remove_from(&mut token.context);
     }
 
+    /// Returns the events that were given up after `since`, or ever.
+    pub(crate) fn given_up_after(&self, since: Option<Instant>) -> Context {
+        let given_up = self.given_up.lock();
+        let later = given_up.iter().filter(|(_, (_, at))| Some(*at) > since);
+        later.map(|(origin, (seq, _))| (origin.clone(), *seq)).collect()
+    }
+    /// Returns the token for a request that was decided at `decided`. It includes the events that were given up since.
+    pub(crate) fn to_send_as_of(&self, decided: Option<Instant>) -> Bytes {
+        let mut context = self.seen();
+        context.merge(&self.given_up_after(decided));
+        if context.is_empty() { Bytes::new() } else { SessionToken { context }.encode() }
+    }
     pub(crate) fn seen(&self) -> Context {
         self.token.lock().context.clone()
     }
@@ -93,7 +114,8 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anabranch_core::{Incarnation, Origin, RegionName, Seq, ShardId};
+    use anabranch_core::{Dot, Incarnation, RegionName, ShardId};
+    use std::time::Duration;
 
     fn token(region: &str, seq: u64) -> Bytes {
         let region = RegionName::new(region).unwrap();
@@ -114,5 +136,24 @@ mod tests {
         assert_eq!(session.token(), token("us", 1));
         session.replace(b"").unwrap();
         assert!(session.to_send().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_earlier_decision_needs_the_events_that_were_given_up() {
+        let session = Session::new();
+        session.merge(&token("eu", 5)).unwrap();
+        let origin = session.seen().iter().next().unwrap().0.clone();
+        let lost = |first| WriteLost {
+            first: Dot { origin: origin.clone(), seq: Seq(first) },
+            last: Seq(9),
+        };
+        let before = Some(Instant::now());
+        tokio::time::advance(Duration::from_secs(1)).await;
+        session.give_up(&lost(6));
+        assert!(session.given_up_after(before).is_empty(), "the session has not seen these");
+        session.give_up(&lost(4));
+        assert_eq!(session.to_send_as_of(before), token("eu", 5));
+        assert_eq!(session.to_send_as_of(None), token("eu", 5));
+        assert_eq!(session.to_send_as_of(Some(Instant::now())), token("eu", 3));
     }
 }

@@ -114,9 +114,13 @@ impl<'a> Update<'a> {
         let started = Instant::now();
         let mut backoff = Backoff::default();
         loop {
+            let read_at = Instant::now();
             let read = self.whole(self.client.read_query(query.clone()));
             let (history, cursor) = read.collect_with_cursor().await?;
             let events = (self.decide)(&history);
+            if self.has_given_up_after(read_at) {
+                continue;
+            }
             if events.is_empty() {
                 return Ok(None);
             }
@@ -135,6 +139,7 @@ impl<'a> Update<'a> {
         let mut backoff = Backoff::default();
         let mut refused = None;
         loop {
+            let read_at = Instant::now();
             let (history, is_of_own_region) = self.read().await?;
             let seen = history.last().map_or(0, |last| last.revision + 1);
             let mut next = seen;
@@ -144,6 +149,9 @@ impl<'a> Update<'a> {
                     self.client.count_deleted(&self.stream, seen, self.expect_elsewhere).await?;
             }
             let events = (self.decide)(&history);
+            if self.has_given_up_after(read_at) {
+                continue;
+            }
             if events.is_empty() {
                 return Ok(None);
             }
@@ -173,6 +181,11 @@ impl<'a> Update<'a> {
     /// Sets the options of a read. A decision on a placeholder would ignore its event.
     fn whole(&self, read: crate::Read) -> crate::Read {
         read.upcast(self.upcast).payloads_required(true).timeout(self.timeout)
+    }
+
+    /// Returns true if a history that was read at this time may have lost events. Others can take their revisions.
+    fn has_given_up_after(&self, read_at: Instant) -> bool {
+        !self.client.session().given_up_after(Some(read_at)).is_empty()
     }
 
     fn append(&self, events: Vec<NewEvent>) -> crate::Append {

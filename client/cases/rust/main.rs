@@ -5,6 +5,7 @@ mod shop;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use anabranch_client::testing::DevStore;
@@ -18,7 +19,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use shop::Shop;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, block_in_place};
 
 #[tokio::main(worker_threads = 2)]
 async fn main() {
@@ -45,6 +46,8 @@ struct Steps {
     ticket: Vec<u8>,
     remembered: Option<(Vec<Event>, Cursor)>,
     unknown: Option<(Step, RetryKey)>,
+    /// Update that decides once the sender is dropped.
+    updating: Option<(Sender<()>, JoinHandle<Result<()>>)>,
     feed: Option<(Subscription, Vec<String>)>,
     member: Option<JoinHandle<Result<(), ReadError>>>,
     handled: Arc<Mutex<BTreeMap<String, Vec<String>>>>,
@@ -103,6 +106,12 @@ impl Steps {
                 let events = client.read_stream(step.text(0)).from(cursor).collect().await?;
                 return Ok(events.into_iter().map(|event| event.kind).collect());
             }
+            "deciding" => self.deciding(client, step.text(0).to_owned()).await,
+            "decided" => {
+                let (held, updating) = self.updating.take().unwrap();
+                drop(held);
+                updating.await??;
+            }
             "next" => return self.next().await,
             "consume" => self.consume(&client, step),
             "handled" => return Ok(json!(*self.handled.lock())),
@@ -136,6 +145,19 @@ impl Steps {
             })
         };
         Ok(events.iter().filter(is_lost).map(|event| event.kind.clone()).collect())
+    }
+
+    async fn deciding(&mut self, client: Client, stream: String) {
+        let (has_read, mut read) = watch::channel(());
+        let (held, may_decide) = channel();
+        let decide = move |history: &[Event]| {
+            has_read.send_replace(());
+            block_in_place(|| may_decide.recv().ok());
+            vec![anabranch_client::event(format!("After{}", history.last().unwrap().kind))]
+        };
+        let update = client.update(stream, decide).expect_elsewhere(true);
+        self.updating = Some((held, tokio::spawn(async { Ok(update.await.map(drop)?) })));
+        read.changed().await.unwrap();
     }
 
     async fn next(&mut self) -> Result<Json> {

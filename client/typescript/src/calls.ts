@@ -86,7 +86,7 @@ export class Calls {
       if (cursor?.length) cursor = answer.cursor;
       lost.push(...answer.lost.map(toLost));
     }
-    this.session.gaveUpAt = performance.now();
+    if (lost.length > 0) this.session.gaveUpAt = performance.now();
     // Several requests may name the same first event, each with its own last one.
     lost.sort((one, other) => one.last - other.last);
     const longest = new Map(lost.map((each) => [[each.region, each.incarnation, each.shard, each.first].join(), each]));

@@ -130,7 +130,9 @@ export class Client {
     const stays = isCheckedHere(key.request) && !key.expectElsewhere;
     attempts.mayMove = Boolean(options.retryElsewhere) && !stays;
     // The first token needs fewer events than the session now has, but it may need some that were given up.
-    if (this.calls.session.gaveUpAt > key.firstSent) {
+    // An expected revision keeps that token, because other events can take the revisions of lost ones.
+    const hasRevision = key.request.expectations?.some((each) => each.revision !== undefined);
+    if (this.calls.session.gaveUpAt > key.firstSent && !hasRevision) {
       try {
         key.request.sessionToken = Buffer.concat(await this.calls.tokens());
       } catch (error) {

@@ -8,7 +8,7 @@ const TOKENS_MAX = 16;
 const BYTES_MAX = 16 * 1024;
 
 export class Session {
-  /** Time of the last `giveUp`, by `performance.now()`. */
+  /** Time at which events were last given up, by `performance.now()`. */
   gaveUpAt: number = -Infinity;
   private readonly held = new Map<string, Buffer>();
   private combining?: Promise<void>;

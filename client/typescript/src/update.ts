@@ -22,9 +22,12 @@ export async function update(
   const deadline = performance.now() + (options.timeoutMs ?? calls.timeoutMs);
   const read = typeof target === "object" ? queryReader(client, target, all) : streamReader(client, calls, target, all);
   for (let round = 1; ; round += 1) {
+    const readAt = performance.now();
     const [history, unchanged] = await read();
     const events = await decide(history);
     check.events("the result of decide", events);
+    // The history may have had lost events, and others can take their revisions.
+    if (calls.session.gaveUpAt > readAt) continue;
     if (events.length === 0) return null;
     try {
       return await client.append(events, { ...options, ...unchanged });

@@ -88,7 +88,8 @@ class Calls:
             self.session.replace(tokens, answer.session_token)
             cursor = answer.cursor if cursor else cursor
             lost += map(lost_of, answer.lost)
-        self.session.gave_up_at = time.monotonic()
+        if lost:
+            self.session.gave_up_at = time.monotonic()
         # Several requests may name the same first event, each with its own last one.
         longest = {replace(each, last=0): each for each in sorted(lost, key=lambda each: each.last)}
         return GivenUp(cursor, list(longest.values()))

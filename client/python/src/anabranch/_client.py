@@ -192,7 +192,9 @@ class Client:
         stays = _is_checked_here(key._request) and not key._expect_elsewhere
         attempts.may_move = attempts.move_in_doubt = retry_elsewhere and not stays
         # The first token needs fewer events than the session now has, but it may need some that were given up.
-        if self._calls.session.gave_up_at > key._first_sent:
+        # An expected revision keeps that token, because other events can take the revisions of lost ones.
+        has_revision = any(each.HasField("revision") for each in key._request.expectations)
+        if self._calls.session.gave_up_at > key._first_sent and not has_revision:
             try:
                 key._request.session_token = b"".join(await self._calls.tokens())
             except Refused as refused:

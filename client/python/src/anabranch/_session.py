@@ -22,7 +22,7 @@ def _most(tokens: list[bytes]) -> int:
 class Session:
     def __init__(self, token: bytes = b"") -> None:
         self._tokens = {token} if token else set()
-        self.gave_up_at: float = -math.inf  # monotonic time of the last `give_up`
+        self.gave_up_at: float = -math.inf  # monotonic time at which events were last given up
         # A fork copies a lock, but not the thread that would release it.
         self._changing = PerProcess(Lock)
         self._combining = PerProcess(Lock)

@@ -33,12 +33,14 @@ class Update:
         timeout = options.get("timeout")
         self._deadline = time.monotonic() + (client._calls.timeout if timeout is None else timeout)
         self._rounds = 0
+        self._read_at: float = 0
         # Revision after the last event that was read.
         self._seen: int | None = None
         # Option of `append` that refuses it if the last read is out of date.
         self._unchanged: dict[str, Any] = {}
 
     def read(self) -> list[Event]:
+        self._read_at = time.monotonic()
         if isinstance(self._stream, EventQuery):
             history, cursor = self._client.read_with_cursor(self._stream, upcast=self._upcast, payloads_required=True)
             self._unchanged = {"condition": Condition(self._stream, cursor, self._strict)}
@@ -62,6 +64,9 @@ class Update:
         if not isinstance(decided, Iterable):
             raise TypeError(f"decide must return a list of events, not {type(decided).__name__}")
         events = list(decided)
+        # The history may have had lost events, and others can take their revisions.
+        if self._client._calls.session.gave_up_at > self._read_at:
+            return
         try:
             if events:
                 self.appended = await nested(self._client.append, events, **self._unchanged, **self._options)
