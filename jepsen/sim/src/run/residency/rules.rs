@@ -35,6 +35,7 @@ pub struct Cast {
     /// Lost regions but the first one that is sealed. A seal must get through without a waiver of its own region.
     to_waive: BTreeSet<usize>,
     pub lost: BTreeSet<usize>,
+    pub lost_with_homes: BTreeSet<usize>,
 }
 
 impl Cast {
@@ -46,6 +47,7 @@ impl Cast {
             founders: (0..shape.regions()).filter(|at| !shape.guests.contains(at)).collect(),
             to_waive: &plan.lost() - &first_sealed,
             lost: plan.lost(),
+            lost_with_homes: plan.lost_with_homes(),
         }
     }
 

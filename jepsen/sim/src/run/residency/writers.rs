@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use anabranch_client::{AppendError, Appended, Dot, NewEvent, Regions, event};
+use anabranch_client::{AppendError, Appended, Dot, NewEvent, Refusal, Regions, event};
 use anabranch_core::event::category;
 use anabranch_core::subject::SUBJECT;
 use anabranch_history::checks::residency::marks::{self, Medium};
@@ -16,26 +16,26 @@ use super::{Actor, PAUSE};
 use crate::cluster::region_name;
 use crate::run::hosts::Stage;
 
-/// Categories that have no home, and whose rules never change.
+/// Categories that have no home of their own, and whose rules never change.
 const STEADY: [&str; 4] = [PAIR, SOLO, ZONE, OPEN];
 const ALL: [&str; 9] = [PAIR, PAIR, SOLO, ZONE, OPEN, HOMED, HOMED, HUB, MOVING];
 
 impl Actor {
-    /// Appends and deletes until the faults are over. Then it appends until that succeeds.
+    /// Appends and deletes until the faults are over. Then it appends until that succeeds, or its home is lost.
     pub(super) async fn write(mut self) {
         self.custody().busy.insert(self.name.clone());
         while self.stage() == Stage::Work {
             if self.random.random_bool(0.15) {
                 self.delete().await;
             } else if let Some(streams) = self.streams(&ALL).await {
-                self.append(&streams).await;
+                let _ = self.append(&streams).await;
             }
             self.pause(PAUSE).await;
         }
         let own = STEADY.into_iter().find(|category| self.holds(category)).unwrap_or(OPEN);
         while self.stays() {
             if let Some(streams) = self.streams(&[own]).await
-                && self.append(&streams).await
+                && self.append(&streams).await.err().is_none_or(|error| self.is_home_lost(&error))
             {
                 break;
             }
@@ -131,8 +131,8 @@ impl Actor {
         (numbers, events)
     }
 
-    /// Appends a marked event to each stream, and sometimes repeats that. Returns true if it is acknowledged.
-    pub(super) async fn append(&self, streams: &[String]) -> bool {
+    /// Appends a marked event to each stream, and sometimes repeats that.
+    pub(super) async fn append(&self, streams: &[String]) -> Result<(), AppendError> {
         let (numbers, events) = self.mark(streams);
         let wants_two = numbers.start.is_multiple_of(4);
         let request = || {
@@ -165,7 +165,14 @@ impl Actor {
         {
             self.acknowledged(numbers.start, &appended, wants_two);
         }
-        result.is_ok()
+        result.map(drop)
+    }
+
+    /// Returns true if the refusal names a lost region that keeps the default home. No append can succeed then.
+    fn is_home_lost(&self, error: &AppendError) -> bool {
+        let Some(Refusal::HomeUnreachable { home, .. }) = error.refusal() else { return false };
+        let is_home = |lost: &usize| region_name(*lost) == home.region.as_str();
+        self.has_default_home && self.cast.lost_with_homes.iter().any(is_home)
     }
 
     fn acknowledged(&self, first: usize, appended: &Appended, by_two: bool) {
