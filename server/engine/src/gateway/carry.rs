@@ -325,6 +325,13 @@ fn from_home(
         Refusal::NotCaughtUp { .. } | Refusal::Inactive { .. } | Refusal::WriteLost(_) => {
             unreachable(stream, home, own, refusal)
         }
+        // These two speak of "this region". An operator must not apply their remedy to the region that the client called.
+        Refusal::Forgetful { why, .. } => {
+            unreachable(stream, home, own, format!("the home answers {why:?}"))
+        }
+        Refusal::ClockWrong { off, allowed, why } => {
+            Refusal::ClockWrong { off, allowed, why: format!("home region {}: {why}", home.region) }
+        }
         // A client is told the region that it asked.
         Refusal::HomeUnreachable { stream, home, why, .. } => {
             Refusal::HomeUnreachable { stream, home, region: own.clone(), why }
@@ -513,6 +520,28 @@ mod tests {
         let lost = told(Bytes::new()).unwrap_err();
         let AppendError::Unknown { waited, .. } = lost else { panic!("{lost:?}") };
         assert_eq!(waited, Duration::from_millis(7));
+    }
+
+    #[test]
+    fn trouble_in_the_home_is_not_reported_as_that_of_the_callers_region() {
+        let told = |refusal: Refusal| {
+            let AppendError::Refused(told) = from_home(refusal.into(), STREAM, &home(), &eu(), "")
+            else {
+                panic!("a refusal must stay a refusal")
+            };
+            told
+        };
+        let why = "this region's disks were rolled back".to_owned();
+        let rolled_back = told(Refusal::Forgetful { region: eu(), theirs: 9, ours: 7, why });
+        assert!(
+            matches!(&rolled_back, Refusal::HomeUnreachable { home: of, region, .. } if *of == home() && *region == eu()),
+            "{rolled_back:?}"
+        );
+        assert!(rolled_back.to_string().contains("the home answers \"this region's disks"));
+
+        let (off, allowed) = (Duration::from_secs(9), Duration::from_secs(1));
+        let clock = |why: &str| Refusal::ClockWrong { off, allowed, why: why.to_owned() };
+        assert_eq!(told(clock("it is behind")), clock("home region us: it is behind"));
     }
 
     #[test]

@@ -42,8 +42,7 @@ impl Gateway {
                 Err(AppendError::Refused(
                     Refusal::HomeUnreachable { .. }
                     | Refusal::NoLeader { .. }
-                    | Refusal::ClockWrong { .. }
-                    | Refusal::Forgetful { .. },
+                    | Refusal::ClockWrong { .. },
                 )) => append.submission.grow_older(began.elapsed()),
                 result => {
                     self.carried().count_to(&home.region, result.is_ok());
