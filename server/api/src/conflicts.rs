@@ -355,8 +355,12 @@ impl Lists {
                 response.conflicts.push(conflict_wire(&shown));
             }
             replace_part(cursor, shard, &page.cursor, &scope);
-            response.more |= page.more;
             (query.after, query.from) = (Some(page.cursor), Some(page.next));
+            // Hidden conflicts can leave room in the page. Filling it from the next shard would mix the shards.
+            if page.more {
+                response.more = true;
+                break;
+            }
         }
         *cursor = stamped(noting(cursor, &given), &shards);
         seen.merge(&cursor.context.given());
