@@ -81,6 +81,8 @@ impl Feature {
     pub const KEY_PARTS: Self = Self::new(4, "a copy of keys in several parts");
     /// Receipts of consumer groups with a hash of their event's stamp.
     pub const STAMPED_RECEIPTS: Self = Self::new(4, "a receipt with a stamp");
+    /// Snapshots that consist of parts.
+    pub const PARTS: Self = Self::new(4, "a snapshot in parts");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

@@ -38,6 +38,8 @@ macro_rules! bugs {
 bugs! {
     /// A gap reaches across a retained event of the global order (law of purging).
     GapSpansSurvivor = "gap-spans-survivor",
+    /// A gap reaches across an event in a part that the purge does not rewrite (law of purging).
+    GapSpansOtherPart = "gap-spans-other-part",
     /// A deleted event is purged although it conflicts with a survivor (law of purging).
     RivalPurged = "rival-purged",
     /// A purge drops some events that nobody has deleted, and the node does not check its copy (law 1).

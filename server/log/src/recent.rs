@@ -1,7 +1,6 @@
 //! Keeps a few files open out of many.
 
 use std::collections::VecDeque;
-use std::io;
 
 use parking_lot::Mutex;
 
@@ -19,7 +18,7 @@ impl<K, F> Default for Recent<K, F> {
 
 impl<K: PartialEq, F: Clone> Recent<K, F> {
     /// Returns the file named `key`. Opens it if it is not open yet.
-    pub(crate) fn get(&self, key: K, open: impl FnOnce() -> io::Result<F>) -> io::Result<F> {
+    pub(crate) fn get<E>(&self, key: K, open: impl FnOnce() -> Result<F, E>) -> Result<F, E> {
         if let Some(file) = self.find(&key) {
             return Ok(file);
         }

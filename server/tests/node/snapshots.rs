@@ -88,6 +88,13 @@ impl Purging {
         self.kept.push(subject.into());
     }
 
+    /// Appends an event that takes most of its part, and whose block is too large for the cache.
+    async fn keep_large(&self) {
+        let noise = |nth: u32| (nth.wrapping_mul(nth).wrapping_mul(0x9e37_79b9) >> 24) as u8;
+        let large = event("Kept").payload(Vec::from_iter((0..80_000).map(noise)));
+        client(&self.configs).append("large-1", large).await.unwrap();
+    }
+
     /// Writes and deletes events, until all running nodes have purged the present end of the log.
     async fn purge(&mut self) {
         self.keep_one().await;
@@ -258,6 +265,7 @@ async fn a_node_that_was_away_or_set_back_gets_a_snapshot_and_can_recover_the_re
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_snapshot_is_fetched_from_another_node() {
     let mut region = Purging::start(3, 3).await;
+    region.keep_large().await;
     region.purge().await;
     let disk = region.disks[2].clone();
     // Only a reader finds this damage. No purge may replace the files before.
@@ -285,10 +293,13 @@ async fn a_damaged_snapshot_is_fetched_from_another_node() {
     region.stop_all().await;
 }
 
-/// Flips a bit in the middle of the first file with this extension.
+/// Flips a bit in the middle of the first file with this extension. In a snapshot, it takes the largest one.
 fn rot(disk: &MemoryDisk, folder: &str, extension: &str) {
     let mut all = files(disk, folder.as_ref());
     all.retain(|path| path.extension().is_some_and(|it| it == extension));
+    if folder.ends_with("snapshot") {
+        all.sort_by_key(|path| std::cmp::Reverse(disk.content(path).unwrap().len()));
+    }
     disk.flip_bit(&all[0], disk.content(&all[0]).unwrap().len() as u64 * 4);
 }
 
@@ -370,6 +381,7 @@ async fn a_damaged_segment_that_the_others_have_purged_is_replaced_by_a_snapshot
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_damage_that_it_cannot_repair_hands_over() {
     let mut region = Purging::start(2, 2).await;
+    region.keep_large().await;
     region.purge().await;
     // No purge may replace the files.
     region.configs[1].log.purge = false;

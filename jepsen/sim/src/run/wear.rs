@@ -29,6 +29,7 @@ const KILLED: f64 = 0.15;
 const PINNED: &str = "a damaged file of heads beside a snapshot";
 const DELAYED: &str = "an append that waited for another region";
 pub const PURGED: &str = "a purge";
+const REUSED: &str = "a part that has outlasted a purge";
 const INSTALLED: &str = "an installed snapshot";
 
 pub struct Wear {
@@ -93,6 +94,9 @@ impl Wear {
             let of_node = seat.with(|node| {
                 let shard = node.shards().values().next()?;
                 let heads = shard.state().head_counts();
+                let store = shard.state().store();
+                let parts = store.kept_parts().into_iter();
+                let reused = parts.filter(|part| part.generation < store.generation()).count();
                 Some([
                     ("a block of heads read from the disk", heads.blocks_read),
                     ("a merge of files of heads", heads.merges),
@@ -101,13 +105,14 @@ impl Wear {
                     ("a summary of the index", shard.state().store().index().summaries() as u64),
                     (DELAYED, shard.throttle().delayed()),
                     (PURGED, shard.state().tally().purges()),
+                    (REUSED, reused as u64),
                     (INSTALLED, shard.state().tally().snapshots_installed()),
                 ])
             });
             for (what, count) in of_node.flatten().into_iter().flatten() {
                 let is_possible = match what {
                     DELAYED => cluster.shape().throttle_after.is_some(),
-                    PURGED | INSTALLED => cluster.shape().reference.is_some(),
+                    PURGED | REUSED | INSTALLED => cluster.shape().reference.is_some(),
                     _ => true,
                 };
                 if is_possible {

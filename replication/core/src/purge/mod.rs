@@ -1,4 +1,4 @@
-//! Purging: the old part of a log is copied without its [`Garbage`].
+//! Purging: old ranges of a log are copied without their [`Garbage`].
 //!
 //! A run of purged events of one origin becomes a *gap* ([`Bundle::gap`]). A gap takes the numbers and positions of its
 //! events. It never reaches across a retained event, in the regional or in the global order. So each retained event has the
@@ -19,6 +19,7 @@ pub use garbage::Garbage;
 pub use thinner::Thinner;
 
 use std::convert::Infallible;
+use std::ops::Range;
 
 use crate::bundle::Bundle;
 use crate::command::{Command, PlacedBundle};
@@ -27,6 +28,9 @@ use crate::event::EventRef;
 use crate::id::{Origin, Seq};
 use crate::order::{Finality, Merge, Mergeable};
 use crate::region::Region;
+
+/// Number of bundles that a log in memory gives at a time. It is small, so that tests meet the ends of pages.
+const PAGE_BUNDLES: usize = 3;
 
 /// Log that is being thinned.
 pub trait Source {
@@ -62,14 +66,36 @@ pub fn thin_below(
     horizon: &Context,
     is_needed: impl FnMut(&Bundle, &EventRef<'_>) -> bool,
 ) -> Vec<Command> {
-    let mut thinner = Thinner::new(Garbage::of(region), horizon.clone());
+    thin_ranges(commands, std::slice::from_ref(&(0..commands.len())), region, horizon, is_needed)
+}
+
+/// Does the same for some rising ranges of `commands`. The result has the other commands as they are.
+pub fn thin_ranges(
+    commands: &[Command],
+    ranges: &[Range<usize>],
+    region: &Region,
+    horizon: &Context,
+    is_needed: impl FnMut(&Bundle, &EventRef<'_>) -> bool,
+) -> Vec<Command> {
+    let held = |end: usize| -> Context {
+        let bundles = bundles_of(&commands[..end]).map(|placed| &placed.bundle);
+        bundles.map(|bundle| (bundle.origin().clone(), bundle.last())).collect()
+    };
+    let cuts = Vec::from_iter(ranges.iter().map(|range| held(range.start)..held(range.end)));
+    let mut thinner = Thinner::new(Garbage::of(region), horizon.clone(), &cuts);
     let mut source = InMemory { commands, is_needed };
     let mut kept = Vec::new();
-    for command in commands {
-        let Ok(more) = thinner.push(command, &mut source);
-        kept.extend(more);
+    let mut next = 0;
+    for range in ranges {
+        kept.extend_from_slice(&commands[next..range.start]);
+        for command in &commands[range.clone()] {
+            let Ok(more) = thinner.push(command, &mut source);
+            kept.extend(more);
+        }
+        kept.extend(thinner.end_range());
+        next = range.end;
     }
-    kept.extend(thinner.finish());
+    kept.extend_from_slice(&commands[next..]);
     kept
 }
 
@@ -89,7 +115,7 @@ impl<F: FnMut(&Bundle, &EventRef<'_>) -> bool> Source for InMemory<'_, F> {
         let is_wanted = |PlacedBundle { bundle, .. }: &&PlacedBundle| {
             bundle.origin() == origin && bundle.last() >= from
         };
-        Ok(bundles_of(self.commands).filter(is_wanted).cloned().collect())
+        Ok(bundles_of(self.commands).filter(is_wanted).take(PAGE_BUNDLES).cloned().collect())
     }
 
     fn is_needed(&mut self, bundle: &Bundle, event: &EventRef<'_>) -> Result<bool, Infallible> {

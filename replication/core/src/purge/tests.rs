@@ -113,3 +113,53 @@ fn the_state_of_a_snapshot_is_encoded_again_without_its_heads() {
     assert_eq!((decoded.stream_count(), decoded.heads_dropped_until()), (1, 1));
     assert_eq!(decoded.encode_checkpoint(), state);
 }
+
+/// A log that counts its reads.
+struct Counted<'a> {
+    commands: &'a [Command],
+    reads: usize,
+}
+
+impl Source for Counted<'_> {
+    type Error = Infallible;
+
+    fn bundles(&mut self, origin: &Origin, from: Seq) -> Result<Vec<PlacedBundle>, Infallible> {
+        self.reads += 1;
+        InMemory { commands: self.commands, is_needed: |_: &Bundle, _: &EventRef<'_>| false }
+            .bundles(origin, from)
+    }
+
+    fn is_needed(&mut self, _: &Bundle, _: &EventRef<'_>) -> Result<bool, Infallible> {
+        Ok(false)
+    }
+}
+
+#[test]
+fn gaps_end_at_events_outside_the_range_and_a_search_finds_these() {
+    let mut log = Log::new();
+    log.write("a-1", &["Happened"; 4]);
+    log.write("a-1", &[DELETED]);
+    let mut own = Author::new(origin("eu"));
+    let mut other = Author::new(origin("us"));
+    let mut commands = Vec::new();
+    // In the global order, 3,000 events stand before the first own one, and as many between the second and the third.
+    let foreign = (1..=6_000).map(|nth| other.one(at(nth + nth / 3_001 * 10)));
+    let deleted = [3_001, 3_002, 7_001, 7_002].map(at);
+    let deleted = deleted.map(|stamp| own.write(stamp, Context::new(), &[request(&["a-1"])]));
+    for (position, bundle) in (0..).zip(foreign.chain(deleted)) {
+        commands.push(local(position, bundle, &[1]));
+    }
+    let before = Context::from_iter([(origin("us"), Seq(6_000))]);
+    let mut all = before.clone();
+    all.advance(&origin("eu"), Seq(4));
+    let mut thinner = Thinner::new(Garbage::of(&log.region), all.clone(), &[before..all]);
+    let mut source = Counted { commands: &commands, reads: 0 };
+    let mut kept = Vec::new();
+    for command in &commands[6_000..] {
+        kept.extend(thinner.push(command, &mut source).unwrap());
+    }
+    kept.extend(thinner.end_range());
+    assert_eq!(Vec::from_iter(bundles_of(&kept).map(PlacedBundle::events)), [2, 2]);
+    assert_eq!(kept[0].position(), Some(6_000));
+    assert!(source.reads < 50, "{} reads", source.reads);
+}

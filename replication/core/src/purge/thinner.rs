@@ -1,6 +1,6 @@
 //! Turns the commands of a log into the commands that a purge keeps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use super::scout::Scout;
@@ -19,7 +19,7 @@ const CATEGORIES_MAX: usize = 4096;
 /// Least time between two kept digests of an origin. Readers find places in the order of other regions by them.
 const DIGEST_EVERY_MS: u64 = 60_000;
 
-/// Filter for the accepted commands of a log, from its beginning. They may have been thinned before.
+/// Filter for the accepted commands of some ranges of a log. They may have been thinned before.
 ///
 /// The result has only [`Command::Local`] and [`Command::Import`]. Gaps stand in imports, also those of the log's own origin.
 /// Deleted events that stay become stubs.
@@ -34,6 +34,8 @@ pub struct Thinner {
     ready: Vec<PlacedBundle>,
     /// Regional position of that command.
     position: u64,
+    /// Regional positions at which the later ranges begin.
+    starts: VecDeque<u64>,
     /// Newest digest of each origin, if one is due.
     digests: BTreeMap<Origin, Digest>,
     digest_due_ms: BTreeMap<Origin, u64>,
@@ -50,14 +52,19 @@ struct Gap {
 impl Thinner {
     /// Creates a thinner that drops the garbage within `horizon`. That must be a cut of the global order, and must have been
     /// final when the garbage was taken.
-    pub fn new(garbage: Garbage, horizon: Context) -> Self {
+    ///
+    /// Each of `ranges` has the events that the log held before its first command, and after its last. They are in
+    /// regional order. The rest of the log must stay as it is.
+    pub fn new(garbage: Garbage, horizon: Context, ranges: &[Range<Context>]) -> Self {
+        let mut starts = VecDeque::from_iter(ranges.iter().map(|range| range.start.events()));
         Self {
             garbage,
-            scout: Scout::new(&horizon),
+            scout: Scout::new(&horizon, ranges),
             horizon,
             open: BTreeMap::new(),
             ready: Vec::new(),
-            position: 0,
+            position: starts.pop_front().unwrap_or(0),
+            starts,
             digests: BTreeMap::new(),
             digest_due_ms: BTreeMap::new(),
             dropped: 0,
@@ -98,10 +105,12 @@ impl Thinner {
         self.dropped
     }
 
-    /// Returns the last kept command.
-    pub fn finish(mut self) -> Option<Command> {
+    /// Returns the last kept command of a range. The next command is the first of the next range.
+    pub fn end_range(&mut self) -> Option<Command> {
         self.close_gaps();
-        self.import()
+        let last = self.import();
+        self.position = self.starts.pop_front().unwrap_or(self.position);
+        last
     }
 
     fn take<S: Source>(&mut self, placed: &PlacedBundle, source: &mut S) -> Result<(), S::Error> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anabranch_core::bundle::BundleHeader;
 use anabranch_core::event::{category, part_of};
 use anabranch_core::kafka::has_topic;
-use anabranch_core::purge::thin_below;
+use anabranch_core::purge::thin_ranges;
 use anabranch_core::region::Outcome;
 use anabranch_core::retention::DELETED;
 use anabranch_core::{
@@ -28,7 +28,8 @@ struct Place {
     offsets: [u64; 8],
 }
 
-/// Purges the log of a site three times, each time with fewer survivors. Returns the number of bundles that went.
+/// Purges the log of a site several times, with ever fewer survivors: in random ranges, and as a whole. Returns the number
+/// of bundles that went.
 pub fn check(site: &Site, rng: &mut Rng) -> usize {
     let decode = |bytes| Command::decode(bytes).unwrap();
     let whole = Vec::from_iter(site.log.iter().cloned().map(decode));
@@ -36,14 +37,20 @@ pub fn check(site: &Site, rng: &mut Rng) -> usize {
     let expected = places(&whole, &region);
     let order = global_order(&whole, &region);
     let mut log = whole.clone();
-    for one_in in [3, 9, 27] {
+    for (one_in, is_whole) in [(3, false), (3, true), (9, false), (9, false), (27, true)] {
         let is_needed = |_: &Bundle, event: &EventRef<'_>| event.seq.0.is_multiple_of(one_in);
         let live = log.split_off(log.len() - rng.below(log.len() / 4 + 1));
         let passed = cut(bundles(&log));
         let below = order.iter().copied().take(order.len() - rng.below(order.len() / 4 + 1));
         let horizon = cut(below.take_while(|bundle| passed.covers_dot(&bundle.first_dot())));
         let before = places(&log, &region);
-        let kept = thin_below(&log, &region, &horizon, is_needed);
+        let mut bounds = vec![0, log.len()];
+        if !is_whole {
+            bounds = (0..2 + 2 * rng.below(3)).map(|_| rng.below(log.len() + 1)).collect();
+            bounds.sort_unstable();
+        }
+        let ranges = Vec::from_iter(bounds.chunks(2).map(|pair| pair[0]..pair[1]));
+        let kept = thin_ranges(&log, &ranges, &region, &horizon, is_needed);
         log = kept.iter().map(Command::encode).map(decode).chain(live).collect();
 
         let found = places(&log, &region);

@@ -1,7 +1,7 @@
 //! `anabranch salvage`, with the steps of docs/runbooks/damaged-record.md.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anabranch_client::event;
 
@@ -26,8 +26,9 @@ fn sorted(lines: &str) -> Vec<String> {
     lines
 }
 
-fn largest(folder: &Path, extension: &str) -> PathBuf {
-    let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+fn largest(folders: &[PathBuf], extension: &str) -> PathBuf {
+    let files =
+        folders.iter().flat_map(|it| fs::read_dir(it).unwrap()).map(|it| it.unwrap().path());
     let files = files.filter(|file| file.extension().is_some_and(|it| it == extension));
     files.max_by_key(|file| file.metadata().unwrap().len()).unwrap()
 }
@@ -141,7 +142,10 @@ async fn no_damage_to_heads_or_snapshot_costs_more_than_its_own_events() {
         let payload = format!("\"{stream}.payload\"");
         client.append(stream, vec![event("Noted").payload(payload); events]).await.unwrap();
     };
-    fill("kept-1", 1).await;
+    // This event has a compressed block of its own, and takes most of its part.
+    let noise =
+        String::from_iter((0..600_u64).map(|nth| blake3::hash(&nth.to_le_bytes()).to_string()));
+    client.append("kept-1", event("Noted").payload(format!("\"{noise}\""))).await.unwrap();
     fill("gone-1", 4_000).await;
     fill("kept-2", 1).await;
     client.delete("gone-1").await.unwrap();
@@ -151,18 +155,18 @@ async fn no_damage_to_heads_or_snapshot_costs_more_than_its_own_events() {
     let exported = sorted(&at(&node, "export -"));
     node.stop();
 
-    let generation = fs::read_dir(shard.join("snapshot")).unwrap().map(|it| it.unwrap().path());
-    let generation = generation.filter(|path| path.is_dir()).min().unwrap();
-    let heads = largest(&shard.join("heads"), "heads");
-    for file in [heads, generation.join("base"), shard.join("snapshot/current")] {
+    let generations = fs::read_dir(shard.join("snapshot")).unwrap().map(|it| it.unwrap().path());
+    let generations = Vec::from_iter(generations.filter(|path| path.is_dir()));
+    let base = generations.iter().map(|it| it.join("base")).find(|it| it.exists()).unwrap();
+    let heads = largest(&[shard.join("heads")], "heads");
+    for file in [heads, base, shard.join("snapshot/current")] {
         flip(&file, 9);
         let (code, lines, said) = salvage(&node);
         assert!(code == 0 && lines == exported, "{file:?}: {} lines: {said}", lines.len());
         flip(&file, 9);
     }
-    let kept = largest(&generation, "seg");
-    let place = fs::read(&kept).unwrap().windows(14).position(|it| it == b"kept-1.payload");
-    flip(&kept, place.unwrap() as u64);
+    let kept = largest(&generations, "seg");
+    flip(&kept, kept.metadata().unwrap().len() / 2);
     let (code, lines, said) = salvage(&node);
     assert!(code == 1 && said.contains(&kept.display().to_string()), "{said}");
     let others = exported.into_iter().filter(|line| !line.contains("kept-1"));

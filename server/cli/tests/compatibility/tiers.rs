@@ -25,17 +25,22 @@ fn check_tiers(site: &Site) -> Result<(), String> {
     if has_snapshot && has_moved { Ok(()) } else { Err(format!("{has_snapshot}, {has_moved}")) }
 }
 
-pub fn record(mut site: Site, release: &Path) {
-    fs::create_dir(site.path("archive")).unwrap();
-    start(&mut site);
-    let stream = format!("junk-{}", "j".repeat(100));
+/// Writes and deletes a stream, and fills the segment with its last events.
+fn add_garbage(site: &Site, letter: &str, events: u32) {
+    let stream = format!("junk-{}", letter.repeat(100));
     let line = |nth| format!("{{\"stream\":\"{stream}\",\"type\":\"Noted\",\"data\":{nth}}}\n");
-    fs::write(site.path("junk.ndjson"), String::from_iter((0..4_000).map(line))).unwrap();
+    fs::write(site.path("junk.ndjson"), String::from_iter((0..events).map(line))).unwrap();
     site.done("import junk.ndjson");
     site.done(&format!("delete {stream}"));
     for _ in 0..3 {
         site.done("append pad-2 Padded --data \"$PAD\" --regions 2 --within 50");
     }
+}
+
+pub fn record(mut site: Site, release: &Path) {
+    fs::create_dir(site.path("archive")).unwrap();
+    start(&mut site);
+    add_garbage(&site, "j", 4_000);
     site.logged("eu", "purged the log");
     eventually(|| check_tiers(&site));
     site.done("verify --wait 50 --endpoint $EU,$US");
@@ -56,6 +61,29 @@ fn snapshots_archives_cursors_and_sessions_of_each_release_stay_valid() {
             site.done("subscribe --category payment --cursor-file held.cursor --limit 1 -e $US");
         assert!(next.contains("payment-2@0"), "{next}");
         site.done("append user-1 Renamed --regions 2 --within 50 --session held.session");
+        site.done("verify --wait 50 --endpoint $EU,$US");
+    }
+}
+
+#[test]
+fn purges_keep_a_snapshot_in_format_3_until_the_upgrade_is_finalized() {
+    let mut site = unpack_file(&crate::release("0.3.0").join(ARCHIVE));
+    start(&mut site);
+    let exported = site.done("export -");
+    let current = site.path("eu/shard-0/snapshot/current");
+    for (version, letter) in [(1, "k"), (2, "l")] {
+        let before = fs::read(&current).unwrap();
+        if version == 2 {
+            site.done("upgrade finalize");
+        }
+        add_garbage(&site, letter, 12_000);
+        eventually(|| match fs::read(&current).unwrap() {
+            now if now != before && now[0] == version => Ok(()),
+            now => Err(format!("no purge has written version {version}: {now:?}")),
+        });
+        site.end("eu", "KILL");
+        site.start("eu");
+        assert!(site.done("export -").starts_with(&exported));
         site.done("verify --wait 50 --endpoint $EU,$US");
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -158,6 +159,8 @@ struct Segment {
 struct Snapshot {
     finding: String,
     generation: u64,
+    /// The damaged file, if it is known. A part may outlast its generation.
+    file: Option<PathBuf>,
     /// Result of [`mark`], once this process has marked it.
     marks: Option<u8>,
 }
@@ -173,16 +176,16 @@ impl Damage {
                     Segment { finding, obstacle: None, next_try, pause: LOOK_EVERY / 4 }
                 });
             }
-            ScrubError::Snapshot { .. } => self.need_snapshot(finding),
+            ScrubError::Snapshot { path, .. } => self.need_snapshot(finding, Some(path)),
             ScrubError::Postponed(_) => {}
         }
     }
 
-    fn need_snapshot(&mut self, finding: String) {
+    fn need_snapshot(&mut self, finding: String, file: Option<PathBuf>) {
         let generation = self.machine.state.store().generation();
         self.snapshot.get_or_insert_with(|| {
             tracing::error!(finding, "only the snapshot of another node can repair this damage");
-            Snapshot { finding, generation, marks: None }
+            Snapshot { finding, generation, file, marks: None }
         });
     }
 
@@ -193,7 +196,7 @@ impl Damage {
         }
         if let Some(damage) = machine.state.store().kept_damage() {
             let folder = machine.config.dir.join("snapshot");
-            self.need_snapshot(format!("{}: {damage}", folder.display()));
+            self.need_snapshot(format!("{}: {damage}", folder.display()), None);
         }
     }
 
@@ -209,7 +212,7 @@ impl Damage {
         let mut segment = self.segments.remove(&first).expect("it was due");
         let Err(error) = repaired else { return };
         if matches!(error, RepairError::Supply(SupplyError::Purged(_))) {
-            self.need_snapshot(segment.finding.clone());
+            self.need_snapshot(segment.finding.clone(), None);
         }
         if !matches!(error, RepairError::Open) {
             let why = causes(&error);
@@ -225,8 +228,13 @@ impl Damage {
     }
 
     async fn replace_snapshot(&mut self) {
-        let generation = self.machine.state.store().generation();
-        self.snapshot.take_if(|snapshot| snapshot.generation != generation);
+        let store = self.machine.state.store();
+        let generation = store.generation();
+        if let Some(old) = self.snapshot.take_if(|snapshot| snapshot.generation != generation)
+            && old.file.as_ref().is_some_and(|file| store.has_part(file))
+        {
+            self.snapshot = Some(Snapshot { generation, marks: None, ..old });
+        }
         let Some(snapshot) = &mut self.snapshot else { return };
         if snapshot.marks.is_none() && self.raft.status().voters.len() > 1 {
             let machine = Arc::clone(&self.machine);

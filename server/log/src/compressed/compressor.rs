@@ -9,16 +9,15 @@ use crate::store::{RewriteError, Store, StoreError};
 /// Compaction and the archive may take a step only [between segments](Self::is_between_segments).
 pub struct Compressor {
     live: Sweep,
-    kept: Option<Sweep>,
     store: Option<Store>,
-    /// The generation that `kept` belongs to.
+    /// Generation of the snapshot at the last step.
     generation: u64,
 }
 
 impl Compressor {
     /// Returns a compressor whose first round takes the segments that are sealed now.
     pub fn new(log: Log) -> Self {
-        Self { live: Sweep::new(log), kept: None, store: None, generation: 0 }
+        Self { live: Sweep::new(log), store: None, generation: 0 }
     }
 
     pub(crate) fn of_store(live: Log, store: Store) -> Self {
@@ -29,17 +28,16 @@ impl Compressor {
     pub fn begin(&mut self, committed_end: u64) {
         self.follow_switch();
         self.live.begin(committed_end);
-        self.kept.iter_mut().for_each(|kept| kept.begin(u64::MAX));
     }
 
     /// Returns true once the round has no more steps.
     pub fn is_done(&self) -> bool {
-        self.live.is_done() && self.kept.iter().all(Sweep::is_done)
+        self.live.is_done()
     }
 
     /// Returns true if no segment is half written.
     pub fn is_between_segments(&self) -> bool {
-        self.kept.iter().chain([&self.live]).all(|sweep| sweep.rewrite.is_none())
+        self.live.rewrite.is_none()
     }
 
     /// Compresses about `bytes` more. Calls `give_way` often, and never under a lock that readers or appends need.
@@ -51,8 +49,7 @@ impl Compressor {
         let store = self.store.clone();
         let _no_switch = store.as_ref().map(Store::hold_switch);
         self.follow_switch();
-        let kept = self.kept.as_mut().filter(|kept| !kept.is_done());
-        kept.unwrap_or(&mut self.live).step(bytes, give_way)
+        self.live.step(bytes, give_way)
     }
 
     /// Compresses every sealed segment at once. All records of the log must be committed.
@@ -73,7 +70,6 @@ impl Compressor {
         let Some(store) = &self.store else { return };
         let generation = store.generation();
         if std::mem::replace(&mut self.generation, generation) != generation {
-            self.kept = store.kept_log().map(Sweep::new);
             let first = store.first_live();
             (self.live.plain_from, self.live.next, self.live.rewrite) = (first, first, None);
         }

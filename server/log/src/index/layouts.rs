@@ -27,6 +27,11 @@ impl EventIndex {
         }
     }
 
+    /// Removes the layouts of the entries from `first` on.
+    pub(crate) fn forget_layouts(&self, first: u64) {
+        self.shared.files.blocks.forget(|(entry, at)| *at == OF_ENTRY && *entry >= first);
+    }
+
     /// Makes the layouts of an entry, in place of any earlier ones.
     pub(crate) fn lay_out(&self, entry: u64, command: &Command) {
         let mut position = command.position().unwrap_or_default();

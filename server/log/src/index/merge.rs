@@ -21,7 +21,7 @@ use super::{EventIndex, IndexError, State};
 use crate::disk::{DiskFile, OpenMode};
 
 /// Number of index files that are summarized at a time.
-const GROUP: usize = 8;
+pub(super) const GROUP: usize = 8;
 /// Most bytes of summaries that are merged into one. A merge needs as much free disk.
 const MERGED_BYTES_MAX: u64 = 512 << 20;
 /// Bytes of input for one step.
@@ -73,7 +73,8 @@ impl EventIndex {
         let merge = match running.take() {
             Some(merge) => Ok(merge),
             None => {
-                let Some(plan) = self.shared.state.read().plan() else { return Ok(false) };
+                let plan = self.shared.state.read().plan(self.shared.spared);
+                let Some(plan) = plan else { return Ok(false) };
                 Merge::begin(self, plan)
             }
         };
@@ -99,13 +100,17 @@ impl EventIndex {
 }
 
 impl State {
-    /// Plans the merge of the oldest group that has no summary.
-    fn plan(&self) -> Option<Plan> {
+    /// Plans the merge of the oldest group that has no summary, without the `spared` newest files.
+    fn plan(&self, spared: usize) -> Option<Plan> {
+        let due = self.sealed.len().saturating_sub(spared);
         let (before, parts) = (0..=self.summaries.len()).find_map(|nth| {
             let (before, after) = self.summaries.split_at(nth);
             let start = before.last().map_or(0, |summary| summary.entries().end);
             let end = after.first().map_or(u64::MAX, |summary| summary.entries().start);
-            Some((before, self.sealed[self.nth_of(start)..self.nth_of(end)].get(..GROUP)?))
+            Some((
+                before,
+                self.sealed.get(self.nth_of(start)..self.nth_of(end).min(due))?.get(..GROUP)?,
+            ))
         })?;
         let mut start = parts[0].span.entries.start;
         let mut segments = GROUP;
@@ -131,7 +136,7 @@ impl Merge {
             older.first().map_or(parts[0].span.entries.start, |first| first.entries().start);
         let entries = start..parts[GROUP - 1].span.entries.end;
         shared.remove(UNFINISHED);
-        let file = shared.files.disk.open(&shared.dir.join(UNFINISHED), OpenMode::CreateNew);
+        let file = shared.files.disk.open(&shared.home.dir.join(UNFINISHED), OpenMode::CreateNew);
         let mut merge = Self {
             older: older.clone(),
             segments: Vec::new(),
@@ -139,7 +144,7 @@ impl Merge {
             keys: 0..KEYS_END,
             rows: Vec::new(),
             tree: TreeWriter::default(),
-            out: Output { tag: tag_of(shared.log_id, &entries), offset: 0, bytes: Vec::new() },
+            out: Output { tag: tag_of(shared.home.log_id, &entries), offset: 0, bytes: Vec::new() },
             file: file.map_err(|source| unwritten(start, source))?,
         };
         let mut bytes = 0;
@@ -241,9 +246,9 @@ impl Merge {
         write_end(&self.segments, Terms::write(tree, &self.names, &mut self.out), &mut self.out);
         self.flush().and_then(|()| self.file.sync()).map_err(failed)?;
         drop(self.file);
-        disk.rename(&shared.dir.join(UNFINISHED), &shared.dir.join(name_of(&entries)))
+        disk.rename(&shared.home.dir.join(UNFINISHED), &shared.home.dir.join(name_of(&entries)))
             .map_err(failed)?;
-        disk.sync_dir(&shared.dir).map_err(failed)?;
+        disk.sync_dir(&shared.home.dir).map_err(failed)?;
         // Damage here is no reason to rebuild an index file.
         let read =
             Summary::open(shared, &entries).map_err(|error| failed(io::Error::other(error)))?;

@@ -15,7 +15,9 @@ mod directory;
 mod file;
 pub(crate) mod filter;
 mod frontier;
+mod home;
 mod layouts;
+mod listed;
 mod look_up;
 mod merge;
 mod part;
@@ -36,7 +38,7 @@ mod tests;
 mod tree;
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -46,12 +48,13 @@ use parking_lot::{Mutex, RwLock};
 #[cfg(test)]
 pub(crate) use directory::without_terms;
 pub use frontier::{Frontier, Head};
+pub(crate) use home::Home;
+pub(crate) use part::Span;
 pub use place::{BundlePlace, Candidates, Direction, EntryPlace, StreamPlace, Wanted};
 
 use crate::disk::{Disk, OpenMode};
-use block::FileTag;
 
-use file::{BlockFile, Files, Source};
+use file::{Files, Source};
 use merge::Merge;
 use part::Part;
 use rows::{NameHash, Rows, SegmentRows, name_hash};
@@ -99,9 +102,11 @@ pub struct EventIndex {
 
 struct Shared {
     files: Arc<Files>,
-    dir: PathBuf,
-    log_id: [u8; 16],
+    /// Folder of the summaries, and of new index files.
+    home: Home,
     hash: NameHash,
+    /// Number of the newest files that get no summary.
+    spared: usize,
     state: RwLock<State>,
     /// Held while a file is written, so that there is one write at a time. Readers do not wait for it.
     writing: Mutex<()>,
@@ -144,6 +149,11 @@ impl Scan {
         continues
     }
 
+    /// Returns the log's numbers after the last command taken.
+    pub(crate) fn frontier(&self) -> &Frontier {
+        &self.frontier
+    }
+
     fn push(&mut self, entry: u64, command: &Command) {
         self.frontier.advance(command);
         self.rows.push(entry, command, self.hash);
@@ -162,21 +172,22 @@ impl EventIndex {
         options: &IndexOptions,
         hash: NameHash,
     ) -> Self {
-        Self::over(Arc::new(Files::new(disk, options.cache_bytes)), dir, options.log_id, hash)
+        let files = Arc::new(Files::new(disk, options.cache_bytes));
+        Self::over(Home { files, dir: dir.into(), log_id: options.log_id }, hash, 0)
     }
 
     /// Returns an empty index in another folder, which shares the caches of this one.
     pub(crate) fn sibling(&self, dir: &Path) -> Self {
-        Self::over(self.shared.files.clone(), dir, self.shared.log_id, self.shared.hash)
+        Self::over(self.home(dir, self.shared.home.log_id), self.shared.hash, 0)
     }
 
-    fn over(files: Arc<Files>, dir: &Path, log_id: [u8; 16], hash: NameHash) -> Self {
+    fn over(home: Home, hash: NameHash, spared: usize) -> Self {
         let tail = Tail::new(Rows::new(Frontier::default(), 0), 0, hash);
         let shared = Shared {
-            files,
-            dir: dir.to_owned(),
-            log_id,
+            files: home.files.clone(),
+            home,
             hash,
+            spared,
             state: RwLock::new(State { sealed: Vec::new(), summaries: Vec::new(), tail }),
             writing: Mutex::new(()),
             merge: Mutex::new(None),
@@ -224,12 +235,6 @@ impl EventIndex {
         self.shared.state.read().tail.frontier.next_position
     }
 
-    /// Frees the memory that is held for further rows.
-    pub(crate) fn release_tail(&self) {
-        let tail = &mut self.shared.state.write().tail;
-        *tail = Tail::new(tail.rows.clone(), tail.end_entry, self.shared.hash);
-    }
-
     /// Closes the files that were read recently. A removed file takes space while it is open.
     pub(crate) fn close_files(&self) {
         self.shared.files.recent.clear();
@@ -257,7 +262,7 @@ impl EventIndex {
     /// segment, range or history. The caller then rebuilds it.
     pub fn load(&self, first_entry: u64, end_entry: u64) -> bool {
         let shared = &self.shared;
-        if let Err(error) = shared.files.disk.open(&shared.path(first_entry), OpenMode::Read) {
+        if let Err(error) = shared.files.disk.open(&shared.home.path(first_entry), OpenMode::Read) {
             if error.kind() != std::io::ErrorKind::NotFound {
                 tracing::warn!(
                     segment = first_entry,
@@ -267,7 +272,7 @@ impl EventIndex {
             }
             return false;
         }
-        let part = match Part::read(shared.file(first_entry)) {
+        let part = match shared.home.read(first_entry) {
             Ok(part) => part,
             Err(error) => {
                 tracing::warn!(
@@ -298,8 +303,7 @@ impl EventIndex {
             None if state.is_next(first_entry) => state.tail.rows.start.clone(),
             None => return None,
         };
-        let rows = Rows::new(start.clone(), first_entry);
-        Some(Scan { rows, frontier: start, hash: self.shared.hash })
+        Some(self.scan_from(start, first_entry))
     }
 
     /// Returns one past the last entry of the indexed segment that starts at `first_entry`.
@@ -344,9 +348,9 @@ impl EventIndex {
         if self.part(segment).is_none_or(|part| *part.span.end != scan.frontier) {
             return Err(IndexError::Damaged { segment, what: "frontier" });
         }
-        let bytes = self.shared.build(scan.rows.of_segment(end_entry));
+        let bytes = self.shared.home.build(scan.rows.of_segment(end_entry));
         let _writing = self.shared.writing.lock();
-        self.put(self.shared.write(segment, &bytes)?);
+        self.put(self.shared.home.write(segment, &bytes)?);
         Ok(())
     }
 
@@ -357,16 +361,17 @@ impl EventIndex {
     pub fn install(&self, scan: Scan, end_entry: u64) {
         let _writing = self.shared.writing.lock();
         let first_entry = scan.rows.first_entry;
-        let bytes = self.shared.build(scan.rows.of_segment(end_entry));
-        let written = self.shared.write(first_entry, &bytes);
+        let old = self.part(first_entry);
+        let home = old.as_ref().map_or(&self.shared.home, |old| &old.home);
+        let bytes = home.build(scan.rows.of_segment(end_entry));
+        let written = home.write(first_entry, &bytes);
         let part = written.unwrap_or_else(|error| {
             tracing::warn!(
                 segment = first_entry,
                 %error,
                 "failed to write an index file; this index stays in memory until the next start"
             );
-            let source = Source::Memory(bytes.into());
-            Part::read(self.shared.file_in(source, first_entry)).expect("just built")
+            home.read_from(Source::Memory(bytes.into()), first_entry).expect("just built")
         });
         self.put(part);
     }
@@ -408,8 +413,8 @@ impl EventIndex {
             }
             SegmentRows { entry_range: first_entry..end_entry, ..tail.rows.of_segment(end_entry) }
         };
-        let bytes = self.shared.build(rows);
-        let part = self.shared.write(first_entry, &bytes)?;
+        let bytes = self.shared.home.build(rows);
+        let part = self.shared.home.write(first_entry, &bytes)?;
         let mut state = self.shared.state.write();
         state.tail.drop_before(end_entry, Frontier::clone(&part.span.end));
         state.push(part);
@@ -455,45 +460,8 @@ fn file_name(first_entry: u64) -> String {
 }
 
 impl Shared {
-    fn path(&self, first_entry: u64) -> PathBuf {
-        self.dir.join(file_name(first_entry))
-    }
-
-    fn build(&self, rows: SegmentRows) -> Vec<u8> {
-        directory::build_file(self.log_id, rows)
-    }
-
-    fn file(&self, first_entry: u64) -> BlockFile {
-        self.file_in(Source::Path(self.path(first_entry)), first_entry)
-    }
-
-    fn file_in(&self, source: Source, first_entry: u64) -> BlockFile {
-        BlockFile::new(&self.files, FileTag { log_id: self.log_id, first_entry }, source)
-    }
-
     /// Removes a file that is not needed. If that fails, the next start tries again.
     fn remove(&self, name: &str) {
-        let _ = self.files.disk.remove(&self.dir.join(name));
-    }
-
-    /// Writes an index file under a temporary name, syncs it, and only then renames it.
-    fn write(&self, first_entry: u64, bytes: &[u8]) -> Result<Part, IndexError> {
-        let path = self.path(first_entry);
-        let new = path.with_extension("idx-new");
-        let write = || {
-            let file = self.files.disk.open(&new, OpenMode::ReadWrite)?;
-            file.set_len(0)?;
-            file.write_all_at(0, &[bytes])?;
-            file.sync()?;
-            drop(file);
-            self.files.disk.rename(&new, &path)?;
-            self.files.disk.sync_dir(&self.dir)
-        };
-        write().map_err(|source| {
-            // The unfinished file would only take space.
-            let _ = self.files.disk.remove(&new);
-            IndexError::Io { action: "write the index of", segment: first_entry, source }
-        })?;
-        Part::read(self.file(first_entry))
+        let _ = self.files.disk.remove(&self.home.dir.join(name));
     }
 }

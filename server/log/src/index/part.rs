@@ -8,6 +8,7 @@ use super::IndexError;
 use super::directory::{Directory, HEADER_BYTES, Header};
 use super::file::BlockFile;
 use super::frontier::Frontier;
+use super::home::Home;
 use super::sealed::SealedPart;
 use super::terms::Terms;
 
@@ -28,20 +29,21 @@ impl Span {
 /// A sealed segment with an index file.
 pub(crate) struct Part {
     pub(crate) span: Span,
+    pub(crate) home: Home,
     pub(crate) file: BlockFile,
     has_terms: AtomicBool,
 }
 
 impl Part {
-    /// Returns a part that a summary describes, without reading its file.
-    pub(crate) fn unread(file: BlockFile, span: Span, has_terms: bool) -> Self {
-        Self { span, file, has_terms: has_terms.into() }
+    /// Returns a part that a summary or a manifest describes, without reading its file.
+    pub(crate) fn unread(home: Home, file: BlockFile, span: Span, has_terms: bool) -> Self {
+        Self { span, home, file, has_terms: has_terms.into() }
     }
 
     /// Returns the part that a file describes.
-    pub(crate) fn read(file: BlockFile) -> Result<Self, IndexError> {
+    pub(crate) fn read(home: Home, file: BlockFile) -> Result<Self, IndexError> {
         let (span, directory) = read_directory(&file)?;
-        let part = Self::unread(file, span, false);
+        let part = Self::unread(home, file, span, false);
         part.keep(directory);
         Ok(part)
     }

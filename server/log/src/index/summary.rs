@@ -13,7 +13,7 @@ use anabranch_core::codec::{DecodeError, Put, Reader};
 use super::block::{BlockAt, FileTag, Output};
 use super::file::{BlockFile, Caching, Source};
 use super::frontier::Frontier;
-use super::part::{Part, Span};
+use super::part::Span;
 use super::place::Direction;
 use super::rows::NameHash;
 use super::runs::common;
@@ -48,7 +48,7 @@ pub(crate) fn name_of(entries: &Range<u64>) -> String {
     format!("{:020}-{:020}.sum", entries.start, entries.end)
 }
 
-fn entries_in(name: &str) -> Option<Range<u64>> {
+pub(super) fn entries_in(name: &str) -> Option<Range<u64>> {
     let (start, end) = name.strip_suffix(".sum")?.split_once('-')?;
     Some(start.parse().ok()?..end.parse().ok()?)
 }
@@ -91,14 +91,14 @@ fn read_segments(mut entry: u64, reader: &mut Reader) -> Result<Vec<Segment>, De
 impl Summary {
     pub(super) fn open(shared: &Shared, entries: &Range<u64>) -> Result<Self, IndexError> {
         let segment = entries.start;
-        let file = shared.files.disk.open(&shared.dir.join(name_of(entries)), OpenMode::Read);
+        let file = shared.files.disk.open(&shared.home.dir.join(name_of(entries)), OpenMode::Read);
         let file = file.map_err(|source| IndexError::Io {
             action: "open the summary from",
             segment,
             source,
         })?;
         let file =
-            BlockFile::new(&shared.files, tag_of(shared.log_id, entries), Source::Open(file));
+            BlockFile::new(&shared.files, tag_of(shared.home.log_id, entries), Source::Open(file));
         let bytes = file.len()?;
         let (terms, at) = file.footer(bytes, Terms::BYTES + 8, |reader| {
             Ok((Terms::decode(reader)?, BlockAt::decode(reader)?))
@@ -220,7 +220,7 @@ impl EventIndex {
 
     /// Returns the names in the folder of the index, or none if it cannot be listed.
     pub(crate) fn file_names(&self) -> BTreeSet<String> {
-        self.shared.files.disk.list(&self.shared.dir).into_iter().flatten().collect()
+        self.shared.files.disk.list(&self.shared.home.dir).into_iter().flatten().collect()
     }
 
     /// Loads the first of the next `sealed` segments from the longest summary that fits, and reads only the
@@ -242,12 +242,11 @@ impl EventIndex {
                 && spans.clone().all(|span| names.contains(&file_name(span.entries.start)))
                 && *summary.segments[0].span.start == shared.state.read().tail.rows.start
                 // The chain hashes at the end stand for all events before.
-                && Part::read(shared.file(last.entries.start)).is_ok_and(|part| part.span == *last)
+                && shared.home.read(last.entries.start).is_ok_and(|part| part.span == *last)
         })?;
         let mut state = shared.state.write();
         for Segment { span, has_terms } in summary.segments.iter().cloned() {
-            state
-                .adopt(Part::unread(shared.file(span.entries.start), span, has_terms), shared.hash);
+            state.adopt(shared.home.unread(span, has_terms), shared.hash);
         }
         let loaded = summary.segments.len();
         state.summaries.push(Arc::new(summary));

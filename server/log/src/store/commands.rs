@@ -63,7 +63,16 @@ impl Store {
         }
     }
 
-    /// Returns the number of [`Commands`] that exist. A switch makes them fail.
+    /// Does the same for the parts within `positions`, and then the live commands before `end_entry`.
+    pub fn commands_within(&self, positions: &Range<u64>, end_entry: u64) -> Commands {
+        let mut commands = self.commands(end_entry);
+        if let Some(manifest) = self.parts().manifest() {
+            commands.kept = manifest.entries(positions);
+        }
+        commands
+    }
+
+    /// Returns the number of [`Commands`] that exist. A purge or an install makes them fail.
     pub fn scans(&self) -> usize {
         Arc::strong_count(&self.shared.scans) - 1
     }
@@ -73,7 +82,7 @@ impl Commands {
     /// Returns the commands among the next `max_bytes` of records, which may be none. Returns `None` at the end.
     ///
     /// # Errors
-    /// [`StoreError::Superseded`] after a switch; others if a record cannot be read.
+    /// [`StoreError::Superseded`] after a purge or an install; others if a record cannot be read.
     pub fn next_page(&mut self, max_bytes: usize) -> Result<Option<Vec<Command>>, StoreError> {
         if self.live.end < self.live.start && self.generation > 0 {
             // The kept part reaches beyond the requested end.

@@ -11,11 +11,13 @@ use anabranch_core::codec::{Put, Reader};
 use anabranch_core::retention::{Deleted, Growth};
 use bytes::Bytes;
 
+use super::new_file::{NewFile, PartRewrite};
+use super::parts::Parts;
+use super::records::Records;
 use super::recovery::IndexedLog;
 use super::{Store, StoreError};
 use crate::compressed::Compressor;
 use crate::record::{Record, RecordKind};
-use crate::rewrite::Rewrite;
 
 /// Version of the compactor's own state.
 const VERSION: u8 = 1;
@@ -74,24 +76,27 @@ struct Segment {
     is_stale: bool,
     /// Number of rounds for which it has had waste.
     waited: u64,
+    /// Generation of a part, or 0. A purge may put another part at the same entry.
+    generation: u64,
 }
 
 /// One reading of a segment. It counts the waste, and writes a new file if it has a `rewrite`.
 struct Pass {
     /// Key in `segments`. After an install, the first live segment may begin before it.
     key: u64,
+    generation: u64,
     entries: Range<u64>,
     /// Size without compression, as the waste is counted.
     bytes: u64,
     next: u64,
     waste: u64,
-    rewrite: Option<Rewrite>,
+    rewrite: Option<NewFile>,
     /// True if it writes the objects of an archived segment again.
     replaces: bool,
 }
 
 impl Store {
-    /// Returns a compressor of both parts. A store must have only one.
+    /// Returns a compressor of the live part. A store must have only one.
     pub fn compressor(&self) -> Compressor {
         Compressor::of_store(self.shared.live.log.clone(), self.clone())
     }
@@ -125,16 +130,21 @@ impl Compactor {
         let _no_switch = store.hold_switch();
         let parts = store.parts();
         parts.live().seal_applied()?;
-        self.segments.retain(|first, _| parts.with_entry(*first).is_some());
+        self.segments.retain(|first, seen| parts.generation_of(*first) == Some(seen.generation));
         self.waste = self.segments.values().map(|segment| segment.waste).sum();
-        let planned = parts.all().rev().try_for_each(|part| self.plan(part, &deleted));
+        let planned = parts.all().rev().try_for_each(|part| self.plan(&parts, part, &deleted));
         planned.inspect_err(|_| self.passes.clear())?;
         self.deleted = deleted;
         Ok(())
     }
 
     /// Adds the passes over one part of the store.
-    fn plan(&mut self, part: &IndexedLog, deleted: &Deleted) -> Result<(), StoreError> {
+    fn plan(
+        &mut self,
+        parts: &Parts<'_>,
+        part: &IndexedLog<dyn Records>,
+        deleted: &Deleted,
+    ) -> Result<(), StoreError> {
         let start = part.index.first_entry();
         let sealed_end = part.index.sealed_end();
         let segments = part.log.segments_from(start);
@@ -150,12 +160,15 @@ impl Compactor {
             let first = info.first_index;
             let key = first.max(start);
             let stale = if self.segments.contains_key(&key) { &with_new } else { &with_any };
+            let generation = parts.generation_of(key).unwrap_or_default();
             let segment = self.segments.entry(key).or_default();
+            segment.generation = generation;
             segment.is_stale |= stale.contains(&key);
             segment.waited += u64::from(segment.waste > 0);
             if segment.is_stale || segment.is_due(info.plain_bytes) {
                 self.passes.push(Pass {
                     key,
+                    generation,
                     entries: first..info.end_index,
                     bytes: info.plain_bytes,
                     next: first,
@@ -180,10 +193,13 @@ impl Compactor {
     pub fn step(&mut self, give_way: &dyn Fn()) -> Result<(), RewriteError> {
         let Some(mut pass) = self.passes.pop() else { return Ok(()) };
         let store = self.store.clone();
-        let _no_switch = store.hold_switch();
+        let no_switch = store.hold_switch();
         let parts = store.parts();
-        let Some(IndexedLog { log, .. }) = parts.with_entry(pass.key) else { return Ok(()) };
-        if pass.replaces || pass.rewrite.is_some() {
+        let is_current = parts.generation_of(pass.key) == Some(pass.generation);
+        let Some(IndexedLog { log, .. }) = parts.with_entry(pass.key).filter(|_| is_current) else {
+            return Ok(());
+        };
+        if let Some(log) = log.as_log().filter(|_| pass.replaces || pass.rewrite.is_some()) {
             // Backups and new nodes would still get the deleted payloads from there.
             log.uncache(pass.entries.end);
         }
@@ -198,21 +214,33 @@ impl Compactor {
             .map(|record| compact(record, &self.deleted, give_way) as u64)
             .sum::<u64>();
         let is_read = pass.next == pass.entries.end;
-        let first = pass.entries.start;
         let segment = self.segments.entry(pass.key).or_default();
         self.waste += pass.waste.saturating_sub(segment.waste);
         segment.waste = segment.waste.max(pass.waste);
-        match pass.rewrite.take() {
-            Some(rewrite) if is_read => {
-                rewrite.push(&records, give_way)?.finish()?;
+        match pass.rewrite.take().map(|new| new.push(records, give_way)).transpose()? {
+            Some(NewFile::Segment(rewrite)) if is_read => {
+                rewrite.finish()?;
                 self.waste -= std::mem::take(segment).waste;
             }
-            Some(rewrite) => {
-                self.passes.push(Pass { rewrite: Some(rewrite.push(&records, give_way)?), ..pass })
+            Some(NewFile::Part(rewrite)) if is_read => {
+                drop((parts, no_switch));
+                let clean = Segment { generation: rewrite.finish()?, ..Segment::default() };
+                self.waste -= std::mem::replace(segment, clean).waste;
             }
+            rewrite @ Some(_) => self.passes.push(Pass { rewrite, ..pass }),
             None if segment.is_due(pass.bytes) => {
-                let replaces = log.is_archived(first);
-                let rewrite = (!replaces).then(|| log.rewrite(first)).transpose()?;
+                let first = pass.entries.start;
+                let part = parts.manifest().and_then(|manifest| manifest.part_at(first));
+                let rewrite = match (part, log.as_log()) {
+                    (Some(part), _) => {
+                        Some(NewFile::Part(PartRewrite::begin(&store, part.clone())?.into()))
+                    }
+                    (_, Some(log)) if !log.is_archived(first) => {
+                        Some(NewFile::Segment(log.rewrite(first)?.into()))
+                    }
+                    _ => None,
+                };
+                let replaces = rewrite.is_none();
                 self.passes.push(Pass { next: first, waste: 0, rewrite, replaces, ..pass });
             }
             None if is_read => segment.is_stale = false,
@@ -253,7 +281,9 @@ impl Compactor {
         let mut out = vec![VERSION];
         self.deleted.encode(&mut out);
         for (first, segment) in &self.segments {
-            [*first, segment.waste, segment.is_stale.into(), segment.waited]
+            // Release 0.3.0 has only the lowest bit here. It never meets a part.
+            let marks = segment.generation << 1 | u64::from(segment.is_stale);
+            [*first, segment.waste, marks, segment.waited]
                 .into_iter()
                 .for_each(|number| out.put_varint(number));
         }
@@ -267,12 +297,17 @@ impl Compactor {
         let mut compactor =
             Self { deleted: Deleted::decode(&mut reader).ok()?, ..Self::new(store) };
         while !reader.is_empty() {
-            let [first, waste, is_stale, waited] =
+            let [first, waste, marks, waited] =
                 std::array::from_fn(|_| reader.varint("segment").ok());
             compactor.waste = compactor.waste.checked_add(waste?)?;
             compactor.segments.insert(
                 first?,
-                Segment { waste: waste?, is_stale: is_stale? > 0, waited: waited? },
+                Segment {
+                    waste: waste?,
+                    is_stale: marks? & 1 == 1,
+                    waited: waited?,
+                    generation: marks? >> 1,
+                },
             );
         }
         Some(compactor)

@@ -1,106 +1,139 @@
-//! Writes the next generation of a snapshot, and switches the store to it.
+//! Writes the next generation of a snapshot: a base, and parts in place of some or all earlier ones.
 
-use std::io;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::collections::VecDeque;
 
-use anabranch_core::{Command, Context, Stamp};
+use anabranch_core::format::Feature;
+use anabranch_core::{Command, Context, Format, Stamp};
 use bytes::Bytes;
 
+use super::draft::{Draft, PartWriter};
+use super::format3::KeptLog;
 use super::kept::Kept;
-use super::recovery::IndexedLog;
-use super::snapshot::{KEPT, Snapshot, failed, first_record};
+use super::manifest::{Manifest, POSITIONS_END, Part, RECORDS_A_POSITION, entry_at};
+use super::snapshot::{KEPT, Layout, Snapshot, failed};
+use super::switch::Change;
 use super::{Store, StoreError};
+use crate::RecordId;
 use crate::index::Frontier;
-use crate::{Lack, LogError, Record, RecordId, RecordKind, Writer};
 
-/// Bytes between two syncs. Appends wait behind a sync, so syncs must be neither long nor many.
-const SYNC_EVERY: usize = 2 << 20;
+/// Most commands without events in a row. One run before each event and one after the last fit the numbers of a part.
+const DIGESTS_MAX: usize = RECORDS_A_POSITION as usize / 2 - 1;
 
-/// A generation that is being written. Dropping it removes its files.
+/// A generation that is being written. Dropping it removes its files. It must not be used after a failure of the disk.
 pub struct SnapshotWriter {
-    part: IndexedLog,
-    writer: Writer,
     frontier: Frontier,
     purged: Context,
-    /// Number of the next record.
-    next: u64,
-    bytes: u64,
-    waiting: Vec<Record>,
-    waiting_bytes: usize,
-    /// The first write that failed. No later one counts.
-    failure: Arc<OnceLock<LogError>>,
+    written: Vec<Part>,
+    open: Option<PartWriter>,
+    /// Commands without events that wait for a part. The oldest go if there are too many.
+    digests: VecDeque<Command>,
+    /// Present if the generation is written for format 3.
+    log: Option<KeptLog>,
+    /// The generation that was in use when this one began.
+    follows: u64,
     draft: Draft,
 }
 
 /// A generation that is whole and durable, but not in use. Dropping it removes its files.
 pub struct PreparedSnapshot {
-    kept: Kept,
-    is_purge: bool,
+    snapshot: Snapshot,
+    /// Present if the generation is written for format 3.
+    opened: Option<Kept>,
+    /// Present for a purge.
+    purge: Option<Purge>,
     draft: Draft,
 }
 
-/// Owner of a new generation's folder.
-struct Draft {
-    store: Store,
-    generation: u64,
-    /// The generation that was in use when this one began.
+struct Purge {
     follows: u64,
-    may_be_current: bool,
-}
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        if !self.may_be_current {
-            let shared = &self.store.shared;
-            shared.folder.remove(&*shared.disk, self.generation);
-        }
-    }
+    written: Vec<Part>,
 }
 
 impl Store {
-    /// Begins a new generation. It needs no thread: each call does its own writing.
+    /// Begins a new generation that the nodes of a log with this format can read. It needs no thread: each call does its
+    /// own writing.
     ///
     /// # Errors
     /// [`StoreError::SnapshotIo`].
-    pub fn begin_snapshot(&self) -> Result<SnapshotWriter, StoreError> {
-        let generation = self.shared.newest_generation.fetch_add(1, Ordering::Relaxed) + 1;
+    pub fn begin_snapshot(&self, format: Format) -> Result<SnapshotWriter, StoreError> {
         let follows = self.generation();
-        let draft = Draft { store: self.clone(), generation, follows, may_be_current: false };
-        let (part, writer) = self.open_generation(generation)?;
-        part.log.refuse_when_full();
-        part.log.salt_hard_state();
+        let draft = Draft::begin(self)?;
+        let log = (!format.allows(Feature::PARTS)).then(|| KeptLog::begin(&draft)).transpose()?;
         Ok(SnapshotWriter {
-            part,
-            writer,
             frontier: Frontier::default(),
             purged: Context::new(),
-            next: first_record(generation),
-            bytes: 0,
-            waiting: Vec::new(),
-            waiting_bytes: 0,
-            failure: Arc::default(),
+            written: Vec::new(),
+            open: None,
+            digests: VecDeque::new(),
+            log,
+            follows,
             draft,
         })
+    }
+
+    /// Returns the size without compression at which a part ends.
+    pub fn part_bytes(&self) -> u64 {
+        self.shared.live.log.options().segment_bytes
+    }
+
+    /// Returns the parts in use with `written` in their places. Without a manifest, these begin a series.
+    pub(super) fn manifest_with(
+        &self,
+        written: &[Part],
+        generation: u64,
+    ) -> Result<Manifest, StoreError> {
+        let manifest = self.parts().manifest().cloned();
+        let manifest = manifest.unwrap_or_else(|| Manifest::empty(generation));
+        manifest.with(written).map_err(|position| StoreError::Discontinuous { position })
     }
 }
 
 impl SnapshotWriter {
+    /// Leaves the parts in use as they are, from the last command up to `position`. Only a purge may do that.
+    ///
+    /// # Errors
+    /// [`StoreError::Discontinuous`] if no part ends there; others if the disk fails.
+    pub fn keep_until(&mut self, position: u64) -> Result<(), StoreError> {
+        if position == self.frontier.next_position {
+            return Ok(());
+        }
+        self.end_range()?;
+        let parts = self.draft.store.parts();
+        let may_keep = self.log.is_none() && self.frontier.next_position < position;
+        let boundary = parts.manifest().and_then(|manifest| manifest.boundary(position));
+        self.frontier = boundary.filter(|_| may_keep).ok_or(self.discontinuous())?.clone();
+        Ok(())
+    }
+
     /// Adds the next kept command.
     ///
     /// # Errors
     /// [`StoreError::Discontinuous`] if it does not continue the positions and the origins; others if the disk fails.
     pub fn push(&mut self, command: &Command) -> Result<(), StoreError> {
-        if !self.frontier.is_continued_by(command) {
+        let end = self.frontier.next_position.saturating_add(command.events());
+        if !self.frontier.is_continued_by(command) || end >= POSITIONS_END {
             return Err(self.discontinuous());
         }
+        if command.events() == 0 {
+            if matches!(command, Command::Import { .. }) {
+                self.digests.push_back(command.clone());
+                self.digests.drain(..self.digests.len().saturating_sub(DIGESTS_MAX));
+            }
+            return Ok(());
+        }
+        let limit = self.draft.store.part_bytes();
+        if let Some(full) = self.open.take_if(|open| open.plain_bytes() >= limit) {
+            self.end_part(full)?;
+        }
+        let mut open = self.open.take().map_or_else(|| self.begin_part(), Ok)?;
+        self.write_digests(&mut open)?;
+        open.push(command, command.encode(), &|| ())?;
+        self.open = Some(open);
         self.frontier.advance(command);
         for placed in command.bundles().iter().filter(|placed| placed.bundle.is_thinned()) {
             self.purged.advance(placed.bundle.origin(), placed.bundle.last());
         }
-        self.part.index.applied(self.next, command);
-        self.add(RecordKind::Command, command.encode());
-        if self.waiting_bytes < SYNC_EVERY { Ok(()) } else { self.flush() }
+        Ok(())
     }
 
     /// Returns the numbers after the last command.
@@ -108,26 +141,31 @@ impl SnapshotWriter {
         &self.frontier
     }
 
-    /// Returns the bytes of the records so far.
+    /// Returns the bytes of the new records so far, without compression.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        let open = self.open.iter().map(PartWriter::plain_bytes);
+        self.written.iter().map(|part| part.plain_bytes).chain(open).sum()
     }
 
     /// Ends a generation that stands for the store's own entries before `first_live`, one of its
-    /// [boundaries](Store::boundaries) or its first live entry. The store does not read `base`.
+    /// [boundaries](Store::boundaries) or its first live entry. Parts after the last command stay as they are. The store
+    /// does not read `base`.
     ///
     /// # Errors
-    /// [`StoreError::Discontinuous`] if the commands do not end there; [`StoreError::Superseded`]; others if the disk
+    /// [`StoreError::Discontinuous`] if the parts do not end there; [`StoreError::Superseded`]; others if the disk
     /// fails.
     pub fn finish_purge(
-        self,
+        mut self,
         first_live: u64,
         base: &[Bytes],
     ) -> Result<PreparedSnapshot, StoreError> {
-        let parts = self.draft.store.parts();
-        if parts.generation() != self.draft.follows {
+        self.end_range()?;
+        let store = self.draft.store.clone();
+        let parts = store.parts();
+        if parts.generation() != self.follows {
             return Err(StoreError::Superseded);
         }
+        parts.snapshot().into_iter().for_each(|old| self.purged.merge(&old.purged));
         let (last, frontier) = match parts.snapshot() {
             Some(old) if old.first_live() == first_live => (old.last, old.frontier.clone()),
             _ => {
@@ -138,11 +176,14 @@ impl SnapshotWriter {
                 (last.ok_or(StoreError::NoCommand { entry })?.id(), frontier)
             }
         };
-        if !frontier.has_events_of(&self.frontier) {
+        drop(parts);
+        let manifest = store.manifest_with(&self.written, self.draft.generation)?;
+        let end = if self.log.is_some() { &self.frontier } else { &*manifest.end() };
+        if !frontier.has_events_of(end) {
             return Err(self.discontinuous());
         }
-        drop(parts);
-        Ok(PreparedSnapshot { is_purge: true, ..self.finish(last, frontier, base)? })
+        let purge = Some(Purge { follows: self.follows, written: self.written.clone() });
+        Ok(PreparedSnapshot { purge, ..self.finish(last, frontier, manifest, base)? })
     }
 
     /// Ends a generation that replaces all events of the store. `last` is the last entry that it stands for, and
@@ -151,65 +192,74 @@ impl SnapshotWriter {
     /// # Errors
     /// [`StoreError::Discontinuous`] if no log can have that entry; others if the disk fails.
     pub fn finish_install(
-        self,
+        mut self,
         last: RecordId,
         stamp: Stamp,
         base: &[Bytes],
     ) -> Result<PreparedSnapshot, StoreError> {
-        if last.index >= KEPT / 2 {
-            return Err(self.discontinuous());
-        }
+        self.end_range()?;
+        let manifest = Manifest::empty(self.draft.generation).with(&self.written).ok();
+        let manifest = manifest.filter(|it| last.index < KEPT / 2 && *it.end() == self.frontier);
+        let manifest = manifest.ok_or(self.discontinuous())?;
         let mut frontier = self.frontier.clone();
         frontier.stamp = frontier.stamp.max(stamp);
-        self.finish(last, frontier, base)
+        let prepared = self.finish(last, frontier, manifest, base)?;
+        prepared.draft.stage(&prepared.snapshot)?;
+        Ok(prepared)
     }
 
     fn finish(
-        mut self,
+        self,
         last: RecordId,
         frontier: Frontier,
+        manifest: Manifest,
         base: &[Bytes],
     ) -> Result<PreparedSnapshot, StoreError> {
-        let generation = self.draft.generation;
-        let commands = self.next - first_record(generation);
-        self.flush()?;
-        if let Some(active) = &mut self.writer.active {
-            active.spent = true;
-        }
-        self.add(RecordKind::Blank, Bytes::new());
-        self.flush()?;
-        let Self { part, purged, draft, .. } = self;
+        let Self { purged, log, draft, .. } = self;
         let shared = &draft.store.shared;
+        let layout = log.map_or(Ok(Layout::Parts(manifest)), KeptLog::finish)?;
         let folder = shared.folder.clone();
-        let snapshot = Snapshot { generation, last, frontier, purged, commands, folder };
-        snapshot.prepare(&*shared.disk, base).map_err(failed)?;
-        part.index.release_tail();
-        Ok(PreparedSnapshot { kept: Kept { snapshot, part }, is_purge: false, draft })
+        let generation = draft.generation;
+        let snapshot = Snapshot { generation, last, frontier, purged, layout, folder };
+        snapshot.write_base(&*shared.disk, base).map_err(failed)?;
+        let is_log = snapshot.manifest().is_none();
+        let opened = is_log.then(|| draft.store.open_kept_log(snapshot.clone())).transpose()?;
+        Ok(PreparedSnapshot { snapshot, opened, purge: None, draft })
     }
 
-    fn add(&mut self, kind: RecordKind, payload: Bytes) {
-        let record = Record { index: self.next, term: 0, leader: 0, kind, payload };
-        self.next += 1;
-        self.bytes += record.stored_bytes() as u64;
-        self.waiting_bytes += record.stored_bytes();
-        self.waiting.push(record);
-    }
-
-    fn flush(&mut self) -> Result<(), StoreError> {
-        let failure = self.failure.clone();
-        let done = move |outcome| {
-            if let Err(error) = outcome {
-                failure.get_or_init(|| error);
-            }
+    fn begin_part(&self) -> Result<PartWriter, StoreError> {
+        let folder = &self.draft.store.shared.folder;
+        let (id, first) = match &self.log {
+            Some(log) => (folder.log_id, log.next),
+            None => (folder.id_of(self.draft.generation), entry_at(self.frontier.next_position)),
         };
-        self.part.log.append(std::mem::take(&mut self.waiting), Box::new(done));
-        self.waiting_bytes = 0;
-        while self.writer.step() {}
-        match self.failure.get() {
-            None => self.part.seal_applied().map(drop),
-            Some(LogError::Full(Lack::Space)) => Err(failed(io::ErrorKind::StorageFull.into())),
-            Some(error) => Err(failed(io::Error::other(error.clone()))),
-        }
+        self.draft.begin_part(id, first, self.frontier.clone())
+    }
+
+    fn write_digests(&mut self, open: &mut PartWriter) -> Result<(), StoreError> {
+        self.digests.drain(..).try_for_each(|it| open.push(&it, it.encode(), &|| ()))
+    }
+
+    /// Ends the open part. A range without events has none, and loses its digests. They only make searches finer.
+    fn end_range(&mut self) -> Result<(), StoreError> {
+        let Some(mut open) = self.open.take() else {
+            self.digests.clear();
+            return Ok(());
+        };
+        self.write_digests(&mut open)?;
+        self.end_part(open)
+    }
+
+    fn end_part(&mut self, open: PartWriter) -> Result<(), StoreError> {
+        let end_entry = match &mut self.log {
+            Some(log) => {
+                log.next = open.next();
+                log.next
+            }
+            None => entry_at(self.frontier.next_position),
+        };
+        self.written.push(open.finish(end_entry)?);
+        Ok(())
     }
 
     fn discontinuous(&self) -> StoreError {
@@ -218,45 +268,30 @@ impl SnapshotWriter {
 }
 
 impl PreparedSnapshot {
-    /// Switches the store to this generation, durably and in one step. Then removes the generation and the index files
-    /// that it replaces. The Raft log stays as it is: call [`Log::purge_before`](crate::Log::purge_before) next.
+    /// Switches the store to this generation, durably and in one step. Then removes the parts and the index files that it
+    /// replaces. The Raft log stays as it is: call [`Log::purge_before`](crate::Log::purge_before) next.
     ///
     /// Commands may be fed during the commit of a purge, but not during that of an install.
     ///
     /// # Errors
-    /// [`StoreError::Superseded`] if this is a purge and another switch came first. After [`StoreError::SnapshotIo`] the
-    /// store is unchanged, but the next start may find either generation.
+    /// [`StoreError::Superseded`] if this is a purge and another generation came first. After [`StoreError::SnapshotIo`]
+    /// the store is unchanged, but the next start may find either generation.
     pub fn commit(self) -> Result<Snapshot, StoreError> {
-        let Self { kept, is_purge, mut draft } = self;
-        let store = &draft.store;
-        let shared = &store.shared;
-        let live = &shared.live;
-        let snapshot = kept.snapshot.clone();
-        let first_live = snapshot.first_live();
-        let _no_upkeep = shared.upkeep.write();
-        if is_purge && store.generation() != draft.follows {
-            return Err(StoreError::Superseded);
+        let Self { mut snapshot, opened, purge, draft } = self;
+        let store = draft.store.clone();
+        let _no_upkeep = store.shared.upkeep.write();
+        if let Some(Purge { follows, written }) = &purge {
+            if store.generation() != *follows {
+                return Err(StoreError::Superseded);
+            }
+            if let Layout::Parts(manifest) = &mut snapshot.layout {
+                // Compaction may have replaced other parts since.
+                *manifest = store.manifest_with(written, draft.generation)?;
+            }
+            draft.stage(&snapshot)?;
         }
-        draft.may_be_current = true;
-        shared.finished.lock().push(snapshot.generation);
-        snapshot.make_current(&*shared.disk).map_err(failed)?;
-
-        let mut current = shared.kept.write();
-        if is_purge {
-            live.index.drop_before(first_live);
-        } else {
-            live.index.begin_at(first_live, snapshot.frontier.clone());
-        }
-        shared.commands.forget(|entry| !is_purge || !(first_live..KEPT).contains(entry));
-        live.log.set_before(snapshot.last);
-        let old = current.replace(kept);
-        drop(current);
-
-        drop(old);
-        *shared.upgrade.lock() = Default::default();
-        live.index.remove_unused(&live.index.file_names());
-        live.index.close_files();
-        store.remove_unused_generations();
+        let change = if purge.is_some() { Change::Purge } else { Change::Install };
+        store.switch(draft, snapshot.clone(), opened, change)?;
         Ok(snapshot)
     }
 }

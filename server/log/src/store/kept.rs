@@ -1,20 +1,21 @@
-//! The kept part of a store: opens it, and tells about it.
+//! Facts about the snapshot in use.
 
-use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
 
 use anabranch_core::{Context, Stamp};
 
+use super::manifest::Part;
+use super::records::Records;
 use super::recovery::IndexedLog;
-use super::snapshot::{Snapshot, damaged, failed, first_record};
+use super::snapshot::Snapshot;
 use super::{Store, StoreError};
-use crate::index::Frontier;
-use crate::record::PAYLOAD_MAX;
-use crate::{Log, LogOptions, OpenError, ReadError, Writer};
+use crate::ReadError;
 
-/// An open generation.
+/// An open snapshot.
 pub(super) struct Kept {
     pub(super) snapshot: Snapshot,
-    pub(super) part: IndexedLog,
+    pub(super) part: Box<IndexedLog<dyn Records>>,
 }
 
 impl Store {
@@ -23,7 +24,7 @@ impl Store {
         self.of_kept(|kept| Some(kept.snapshot.clone()))
     }
 
-    /// Returns the generation of the snapshot, or 0 without one. It changes with each switch.
+    /// Returns the generation of the snapshot, or 0 without one. It changes with each purge and each install.
     pub fn generation(&self) -> u64 {
         self.parts().generation()
     }
@@ -38,9 +39,44 @@ impl Store {
         self.of_kept(|kept| kept.snapshot.first_live())
     }
 
-    /// Returns the numbers of the kept commands, for [`read_entry`](Self::read_entry).
-    pub fn kept_entries(&self) -> Range<u64> {
-        self.of_kept(|kept| kept.snapshot.entries())
+    /// Returns the parts of the snapshot, oldest first. A snapshot of format 3 counts as one.
+    pub fn kept_parts(&self) -> Vec<Part> {
+        self.of_kept(|Kept { snapshot, part }| match snapshot.manifest() {
+            Some(manifest) => manifest.parts().to_vec(),
+            None => vec![Part {
+                generation: snapshot.generation,
+                commands: 0..snapshot.commands(),
+                bytes: part.log.segments_from(0).map(|info| info.bytes).sum(),
+                plain_bytes: part.log.segments_from(0).map(|info| info.plain_bytes).sum(),
+                start: Arc::default(),
+                end: snapshot.frontier.clone().into(),
+            }],
+        })
+    }
+
+    /// Returns true if the snapshot is of format 3. A purge can then replace only all of it.
+    pub fn is_one_log(&self) -> bool {
+        self.of_kept(|kept| kept.snapshot.manifest().is_none())
+    }
+
+    /// Returns true if this file is the segment of a part in use.
+    pub fn has_part(&self, path: &Path) -> bool {
+        let folder = &self.shared.folder;
+        let is_it = |part: &Part| folder.path_of(part) == path;
+        self.parts().manifest().is_some_and(|manifest| manifest.parts().iter().any(is_it))
+    }
+
+    /// Returns the number of kept commands.
+    pub fn kept_commands(&self) -> u64 {
+        self.of_kept(|kept| kept.snapshot.commands())
+    }
+
+    /// Returns the entry of the `nth` kept command, for [`read_entry`](Self::read_entry).
+    pub fn kept_entry(&self, nth: u64) -> Option<u64> {
+        self.of_kept(|Kept { snapshot, .. }| match snapshot.manifest() {
+            Some(manifest) => manifest.entry_of(nth),
+            None => snapshot.entries().nth(nth as usize),
+        })
     }
 
     /// Returns the last event of each origin that is in a gap or in a trimmed bundle.
@@ -61,93 +97,18 @@ impl Store {
 
     /// Returns the bytes of the kept segments on the disk.
     pub fn kept_bytes(&self) -> u64 {
-        self.of_kept(|kept| kept.part.log.sizes().local)
+        self.of_kept(|kept| match kept.snapshot.manifest() {
+            Some(manifest) => manifest.parts().iter().map(|part| part.bytes).sum(),
+            None => kept.part.log.segments_from(0).map(|info| info.bytes).sum(),
+        })
     }
 
-    /// Returns the bytes of the kept segments without compression.
-    pub fn kept_plain_bytes(&self) -> u64 {
-        self.of_kept(|kept| kept.part.log.segments_from(0).map(|info| info.plain_bytes).sum())
-    }
-
-    /// Returns the first damage that a reader found in the kept part.
+    /// Returns the first damage that a reader found in the snapshot.
     pub fn kept_damage(&self) -> Option<ReadError> {
         self.of_kept(|kept| kept.part.log.damage())
     }
 
-    pub(crate) fn kept_log(&self) -> Option<Log> {
-        self.of_kept(|kept| Some(kept.part.log.clone()))
-    }
-
     fn of_kept<T: Default>(&self, tell: impl FnOnce(&Kept) -> T) -> T {
         self.shared.kept.read().as_ref().map(tell).unwrap_or_default()
-    }
-
-    /// Opens the current generation, if there is one, and removes all others.
-    pub(super) fn open_snapshot(&self) -> Result<(), StoreError> {
-        let shared = &self.shared;
-        let live = &shared.live;
-        let snapshot = shared.folder.current(&*shared.disk)?;
-        let expected = snapshot.as_ref().map_or(1, Snapshot::first_live);
-        if let Some(first) = live.log.first_index().filter(|first| expected < *first) {
-            return Err(damaged(format!(
-                "entries {expected}..{first} are not in it, nor in the log"
-            )));
-        }
-        if let Some(snapshot) = snapshot {
-            live.index.begin_at(snapshot.first_live(), snapshot.frontier.clone());
-            live.log.set_before(snapshot.last);
-            *shared.kept.write() = Some(self.open_kept(snapshot)?);
-        }
-        self.remove_unused_generations();
-        Ok(())
-    }
-
-    pub(super) fn remove_unused_generations(&self) {
-        let shared = &self.shared;
-        let mut unused = std::mem::take(&mut *shared.finished.lock());
-        let current = self.generation();
-        shared.finished.lock().extend(unused.extract_if(.., |generation| *generation == current));
-        unused.into_iter().for_each(|generation| shared.folder.remove(&*shared.disk, generation));
-    }
-
-    fn open_kept(&self, snapshot: Snapshot) -> Result<Kept, StoreError> {
-        let (part, _) = self.open_generation(snapshot.generation)?;
-        let entries = snapshot.entries();
-        if part.log.range() != (entries.start..entries.end + 1) {
-            return Err(damaged("segments are missing"));
-        }
-        part.recover(Some(entries.end)).map_err(|error| match error {
-            StoreError::Log(error @ ReadError::Corrupt { .. }) => damaged(error),
-            error => error,
-        })?;
-        if !part.index.frontier().has_events_of(&snapshot.frontier) {
-            return Err(damaged("its events do not end where the log begins"));
-        }
-        Ok(Kept { snapshot, part })
-    }
-
-    /// Opens or begins the log of a generation, with an empty index.
-    pub(super) fn open_generation(
-        &self,
-        generation: u64,
-    ) -> Result<(IndexedLog, Writer), StoreError> {
-        let shared = &self.shared;
-        let dir = shared.folder.of(generation);
-        let options = LogOptions {
-            cache_bytes: 0,
-            reserve_bytes: 0,
-            zeroes_ahead: false,
-            max_record_bytes: PAYLOAD_MAX,
-            archive: None,
-            ..shared.live.log.options().clone()
-        };
-        let (log, writer, _) =
-            Log::open(shared.disk.clone(), &dir, options).map_err(|error| match error {
-                OpenError::Io { source, .. } => failed(source),
-                error => damaged(error),
-            })?;
-        let index = shared.live.index.sibling(&dir);
-        index.begin_at(first_record(generation), Frontier::default());
-        Ok((IndexedLog::new(log, index), writer))
     }
 }

@@ -4,32 +4,39 @@
 //! holds no events of its own. It decodes commands from the log and keeps them for a while, because readers
 //! of the newest events all want the same ones.
 //!
-//! After a purge, a store has two parts. The *kept part* is a [`Snapshot`] with the old commands, in which gaps stand
-//! for purged events. The *live part* is the rest of the Raft log. Positions and sequence numbers stay dense over both;
+//! After a purge, a [`Snapshot`] has the old commands, in which gaps stand for purged events. These are *kept*, in
+//! [`Part`]s. The *live part* is the rest of the Raft log. Positions and sequence numbers stay dense over both;
 //! revisions have holes. Each read sees one generation of the snapshot.
 
 #[cfg(test)]
 mod archived;
 mod commands;
 mod compact;
+mod draft;
 mod excerpt;
 mod fetch;
+mod format3;
 mod generation;
 mod kept;
+mod manifest;
 mod moving;
+mod new_file;
 mod parts;
 #[cfg(test)]
 mod recorded;
+mod records;
 mod recovery;
 mod salvage;
 mod scrub;
 mod slice;
 mod snapshot;
 mod stream;
+mod switch;
 mod tend;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -48,6 +55,7 @@ use recovery::IndexedLog;
 pub use commands::{Boundary, Commands};
 pub use compact::{Compactor, RewriteError};
 pub use generation::{PreparedSnapshot, SnapshotWriter};
+pub use manifest::Part;
 pub use moving::{Moved, Mover};
 pub use parts::StoreIndex;
 pub use recovery::Recovery;
@@ -207,8 +215,8 @@ struct Shared {
     upkeep: RwLock<()>,
     folder: snapshot::Folder,
     newest_generation: AtomicU64,
-    /// Generations on the disk that have no writer.
-    finished: Mutex<Vec<u64>>,
+    /// Generations that have no writer, and may have files that are not in use.
+    untidy: Mutex<BTreeSet<u64>>,
     /// Cloned by each [`Commands`], to count them.
     scans: Arc<()>,
     commands: ClockCache<u64, Arc<Command>>,
@@ -278,7 +286,7 @@ impl Store {
             upkeep: RwLock::default(),
             folder,
             newest_generation: generations.iter().copied().max().unwrap_or(0).into(),
-            finished: generations.into(),
+            untidy: BTreeSet::from_iter(generations).into(),
             scans: Arc::default(),
             commands: ClockCache::new(options.command_cache_bytes),
             unchecked_bytes: AtomicU64::new(0),

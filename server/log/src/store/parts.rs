@@ -6,6 +6,8 @@ use anabranch_core::{Origin, Seq};
 use parking_lot::RwLockReadGuard;
 
 use super::kept::Kept;
+use super::manifest::Manifest;
+use super::records::Records;
 use super::recovery::IndexedLog;
 use super::snapshot::{KEPT, Snapshot};
 use super::{Shared, Store, StoreError};
@@ -43,6 +45,18 @@ impl Parts<'_> {
         self.snapshot().map_or(0, |snapshot| snapshot.generation)
     }
 
+    pub(super) fn manifest(&self) -> Option<&Manifest> {
+        self.snapshot()?.manifest()
+    }
+
+    /// Returns the generation of the part that begins with `entry`, or 0 if the entry is in a log.
+    pub(super) fn generation_of(&self, entry: u64) -> Option<u64> {
+        if self.with_entry(entry)?.log.as_log().is_some() {
+            return Some(0);
+        }
+        Some(self.manifest()?.part_at(entry)?.generation)
+    }
+
     pub(super) fn kept_end(&self) -> u64 {
         self.snapshot().map_or(0, Snapshot::position)
     }
@@ -52,20 +66,23 @@ impl Parts<'_> {
     }
 
     /// Yields the parts, oldest first.
-    pub(super) fn all(&self) -> impl DoubleEndedIterator<Item = &IndexedLog> {
-        self.kept.iter().map(|kept| &kept.part).chain([self.live()])
+    pub(super) fn all(&self) -> impl DoubleEndedIterator<Item = &IndexedLog<dyn Records>> {
+        self.kept.iter().map(|kept| &*kept.part).chain([self.kept_if(false)])
     }
 
-    fn kept_if(&self, is_kept: bool) -> &IndexedLog {
-        self.kept.as_ref().filter(|_| is_kept).map_or(self.live(), |kept| &kept.part)
+    fn kept_if(&self, is_kept: bool) -> &IndexedLog<dyn Records> {
+        match &*self.kept {
+            Some(kept) if is_kept => &kept.part,
+            _ => self.live(),
+        }
     }
 
-    pub(super) fn with_seq(&self, origin: &Origin, seq: Seq) -> &IndexedLog {
+    pub(super) fn with_seq(&self, origin: &Origin, seq: Seq) -> &IndexedLog<dyn Records> {
         self.kept_if(seq.max(Seq(1)) < self.first_live_seq(origin))
     }
 
     /// Returns the part with this entry, unless the entry is purged or belongs to another generation.
-    pub(super) fn with_entry(&self, entry: u64) -> Option<&IndexedLog> {
+    pub(super) fn with_entry(&self, entry: u64) -> Option<&IndexedLog<dyn Records>> {
         let is_held = self.snapshot().is_none_or(|snapshot| {
             snapshot.entries().contains(&entry) || (snapshot.first_live()..KEPT).contains(&entry)
         });
@@ -77,7 +94,7 @@ impl Parts<'_> {
         &self,
         direction: Direction,
         limit: usize,
-        look: impl Fn(&IndexedLog, usize) -> Result<Vec<T>, E>,
+        look: impl Fn(&IndexedLog<dyn Records>, usize) -> Result<Vec<T>, E>,
     ) -> Result<Vec<T>, E> {
         let mut found = Vec::new();
         for part in direction.order(self.all()) {
@@ -205,7 +222,7 @@ impl StoreIndex<'_> {
         from: Seq,
         limit: usize,
     ) -> Result<Vec<BundlePlace>, IndexError> {
-        let look = |part: &IndexedLog, left| part.index.bundles_of(origin, from, left);
+        let look = |part: &IndexedLog<dyn Records>, left| part.index.bundles_of(origin, from, left);
         self.0.parts().gather(Direction::Forward, limit, look)
     }
 

@@ -125,6 +125,29 @@ fn pointers_and_objects_keep_their_bytes() {
     check_recorded("pointer-1", &pointer);
 }
 
+#[test]
+fn manifests_and_parts_keep_their_bytes() {
+    let disk = MemoryDisk::new(1);
+    let (log, _writer) = open(&disk);
+    let (giver, _) = store(&disk, &log, None);
+    let mut writer = giver.begin_snapshot(anabranch_core::Format(4)).unwrap();
+    for entry in &history().entries {
+        if let crate::testing::Entry::Accepted(command) = entry {
+            writer.push(command).unwrap();
+        }
+    }
+    let last = crate::RecordId { index: 60, term: 1, leader: 1 };
+    writer.finish_install(last, anabranch_core::Stamp::ZERO, &[]).unwrap().commit().unwrap();
+    let second = giver.shared.folder.path_of(&giver.kept_parts()[1]);
+    check_recorded("manifest-2", &disk.content(Path::new("snapshot/current")).unwrap());
+    check_recorded("part-1", &disk.content(&second).unwrap());
+    let (store, _) = store(&disk, &log, None);
+    assert_eq!(
+        read_all_positions(&store, 0, Direction::Forward, usize::MAX).len(),
+        history().known.len()
+    );
+}
+
 #[allow(clippy::disallowed_methods)] // The recordings are real files.
 pub(super) fn check_recorded(name: &str, written: &[u8]) {
     let file = recorded_folder().with_file_name(name);

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::StoreError;
 use super::fetch::READ_BYTES;
+use super::records::Records;
 use super::snapshot::KEPT;
 use crate::index::{EventIndex, IndexError, Scan};
 use crate::log::Log;
@@ -28,19 +29,21 @@ const REPAIRS: usize = 8;
 /// Steps of summaries after a segment with tags. A condition without a cursor asks every file that has no summary.
 const STEPS_AFTER_TAGS: usize = 64;
 
-/// One part of a store. The index may begin later than the log, also in the middle of a segment.
-pub(super) struct IndexedLog {
-    pub(super) log: Log,
+/// The live or the kept records of a store. The index may begin later than a log, also in the middle of a segment.
+pub(super) struct IndexedLog<R: ?Sized = Log> {
     pub(super) index: EventIndex,
     /// Held while a damaged index file is rebuilt, so that two readers do not both do it.
     pub(super) repairing: Mutex<()>,
+    pub(super) log: R,
+}
+
+impl<R> IndexedLog<R> {
+    pub(super) fn new(log: R, index: EventIndex) -> Self {
+        Self { log, index, repairing: Mutex::new(()) }
+    }
 }
 
 impl IndexedLog {
-    pub(super) fn new(log: Log, index: EventIndex) -> Self {
-        Self { log, index, repairing: Mutex::new(()) }
-    }
-
     pub(super) fn seal_applied(&self) -> Result<usize, StoreError> {
         let mut sealed = 0;
         while let Some((first_entry, end_entry)) = self.next_sealed() {
@@ -102,7 +105,9 @@ impl IndexedLog {
         }
         Ok(recovery)
     }
+}
 
+impl<R: Records + ?Sized> IndexedLog<R> {
     /// Runs a look-up, and rebuilds index files that turn out to be damaged.
     pub(super) fn look_up<T>(
         &self,
@@ -132,10 +137,11 @@ impl IndexedLog {
         Ok(look(index)?)
     }
 
-    fn rebuild(&self, first_entry: u64, end_entry: u64) -> Result<(), StoreError> {
+    pub(super) fn rebuild(&self, first_entry: u64, end_entry: u64) -> Result<(), StoreError> {
         let index = &self.index;
         let mut scan = index.scan(first_entry).expect("segments are rebuilt in order");
-        self.scan(first_entry..end_entry, &mut scan)?;
+        let records_end = self.log.segment_from(first_entry).map_or(end_entry, |it| it.end_index);
+        self.scan(first_entry..end_entry.min(records_end), &mut scan)?;
         index.install(scan, end_entry);
         Ok(())
     }

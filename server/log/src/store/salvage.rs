@@ -13,11 +13,13 @@ use anabranch_core::Command;
 use bytes::Bytes;
 
 use self::history::{History, Search, Verdict};
-use super::snapshot::{FOLDER, Folder, Snapshot, first_record};
+use super::format3::first_record;
+use super::snapshot::{FOLDER, Folder, Layout, Snapshot};
 use crate::archive::Archive;
 use crate::archive::pointer::Pointer;
 use crate::disk::Disk;
 use crate::error::OpenError;
+use crate::hard_state;
 use crate::index::Frontier;
 use crate::options::LogOptions;
 use crate::record::RecordKind;
@@ -30,13 +32,23 @@ pub struct Salvage {
     log_id: [u8; 16],
     archive: Option<Arc<dyn Archive>>,
     live: PathBuf,
-    /// Folder and first record of the kept commands, if there is a snapshot.
-    kept: Option<(PathBuf, u64)>,
+    /// Segments with the kept commands, oldest first, if there is a snapshot.
+    kept: Option<Vec<Segments>>,
     /// Description of that snapshot, unless it is damaged.
     snapshot: Option<Snapshot>,
     /// Last entry and frontier of the newest saved state.
     saved: Option<(u64, Frontier)>,
     verdict: Verdict,
+}
+
+/// Consecutive segments in one folder.
+struct Segments {
+    dir: PathBuf,
+    log_id: [u8; 16],
+    /// First record of each.
+    firsts: Vec<u64>,
+    /// Records that they are known to have.
+    known: Range<u64>,
 }
 
 /// Records and events that a [`Salvage`] could not read.
@@ -83,17 +95,16 @@ impl Salvage {
     ) -> io::Result<Self> {
         let folder = Folder { path: shard_dir.join(FOLDER), log_id: options.log_id };
         let snapshot = folder.current(&*disk).ok().flatten();
-        let generation = match &snapshot {
-            Some(snapshot) => Some(snapshot.generation),
-            // Later ones are unfinished.
-            None => folder.generations(&*disk)?.into_iter().min(),
+        let kept = match &snapshot {
+            Some(snapshot) => Some(described(&*disk, snapshot)?),
+            None => undescribed(&*disk, &folder)?,
         };
         let mut salvage = Self {
             disk,
             log_id: options.log_id,
             archive: options.archive.as_ref().map(|archive| Arc::clone(&archive.store)),
             live: shard_dir.join("log"),
-            kept: generation.map(|generation| (folder.of(generation), first_record(generation))),
+            kept,
             snapshot,
             saved,
             verdict: Verdict::default(),
@@ -157,23 +168,42 @@ impl Salvage {
 
     fn pass<E: From<io::Error>>(&self, meet: Meet<'_, E>) -> Result<(), E> {
         let mut first_live = 1;
-        if let Some((dir, first)) = &self.kept {
+        if let Some(kept) = &self.kept {
             let snapshot = self.snapshot.as_ref();
-            self.read_folder(dir, snapshot.map_or(*first..*first, Snapshot::entries), meet)?;
+            self.read_kept(kept, meet)?;
             meet(Found::EndOfSnapshot(snapshot.map(|snapshot| &snapshot.frontier)))?;
             first_live = match snapshot {
                 Some(snapshot) => snapshot.first_live(),
-                None => self.firsts(&self.live)?.first().copied().unwrap_or(1),
+                None => firsts_in(&*self.disk, &self.live)?.first().copied().unwrap_or(1),
             };
         }
         self.read_live(first_live, meet)
+    }
+
+    /// Reads the kept commands. Leaves out those that another part has given already.
+    fn read_kept<E: From<io::Error>>(&self, kept: &[Segments], meet: Meet<'_, E>) -> Result<(), E> {
+        let mut end = 0;
+        let mut once = |found: Found<'_>| -> Result<(), E> {
+            if let Found::Command(_, command) = &found
+                && let Some(position) = command.position()
+            {
+                if position + command.events() <= end {
+                    return Ok(());
+                }
+                end = position + command.events();
+            }
+            meet(found)
+        };
+        kept.iter().try_for_each(|segments| self.read_segments(segments, &mut once))
     }
 
     /// Reads the log from the record `first` on, with the saved state in its place.
     fn read_live<E: From<io::Error>>(&self, first: u64, meet: Meet<'_, E>) -> Result<(), E> {
         let mut saved = self.saved.as_ref().filter(|(last, _)| first <= last + 1);
         let known = first..saved.map_or(first, |(last, _)| last + 1);
-        self.read_folder(&self.live, known, &mut |found| -> Result<(), E> {
+        let firsts = firsts_in(&*self.disk, &self.live)?;
+        let live = Segments { dir: self.live.clone(), log_id: self.log_id, firsts, known };
+        self.read_segments(&live, &mut |found| -> Result<(), E> {
             let Some((last, frontier)) = saved else { return meet(found) };
             let after = match found {
                 Found::Command(entry, _) if *last < entry => found,
@@ -192,20 +222,17 @@ impl Salvage {
     }
 
     /// Reads the records from `known.start` on. They are known to reach `known.end`.
-    fn read_folder<E: From<io::Error>>(
-        &self,
-        dir: &Path,
-        mut known: Range<u64>,
-        meet: Meet<'_, E>,
-    ) -> Result<(), E> {
-        let mut firsts = self.firsts(dir)?;
+    fn read_segments<E: From<io::Error>>(&self, of: &Segments, meet: Meet<'_, E>) -> Result<(), E> {
+        let dir = &of.dir;
+        let mut known = of.known.clone();
+        let mut firsts = of.firsts.clone();
         if firsts.first().is_none_or(|first| known.start < *first) {
             firsts.insert(0, known.start);
         }
         for (nth, first) in firsts.iter().copied().enumerate() {
             let file = segment::path(dir, first);
             let next = firsts.get(nth + 1).copied();
-            let Remains { records, marked_end } = self.remains(dir, first)?;
+            let Remains { records, marked_end } = self.remains(of, first)?;
             let is_its = |index: &u64| first <= *index && next.is_none_or(|next| *index < next);
             for (index, record) in records.into_iter().filter(|(index, _)| is_its(index)) {
                 if index < known.start {
@@ -227,16 +254,9 @@ impl Salvage {
         Ok(())
     }
 
-    fn firsts(&self, dir: &Path) -> io::Result<Vec<u64>> {
-        match firsts(&*self.disk, dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            firsts => firsts,
-        }
-    }
-
-    fn remains(&self, dir: &Path, first: u64) -> io::Result<Remains> {
-        let Some(file) = open(&*self.disk, dir, first)? else { return Ok(Remains::default()) };
-        let id = SegmentId::of_damaged(&*file, self.log_id, first);
+    fn remains(&self, of: &Segments, first: u64) -> io::Result<Remains> {
+        let Some(file) = open(&*self.disk, &of.dir, first)? else { return Ok(Remains::default()) };
+        let id = SegmentId::of_damaged(&*file, of.log_id, first);
         let Ok(Some(pointer)) = Pointer::read(&*file, id) else { return Ok(Remains::of(file, id)) };
         let archive =
             self.archive.as_ref().ok_or_else(|| io::Error::other(OpenError::NoArchive))?;
@@ -247,6 +267,59 @@ impl Salvage {
             remains.records.extend(records.map(|record| (record.index, record)));
         }
         Ok(remains)
+    }
+}
+
+/// Returns the segments that a description names.
+fn described(disk: &dyn Disk, snapshot: &Snapshot) -> io::Result<Vec<Segments>> {
+    let folder = &snapshot.folder;
+    Ok(match &snapshot.layout {
+        Layout::Parts(manifest) => {
+            let parts = manifest.parts().iter();
+            parts.map(|part| of_part(folder, part.generation, part.entries())).collect()
+        }
+        Layout::Log { .. } => vec![of_log(disk, folder, snapshot.generation, snapshot.entries())?],
+    })
+}
+
+/// Returns the segments of a snapshot whose description is damaged. After a crash, some may have the same positions.
+fn undescribed(disk: &dyn Disk, folder: &Folder) -> io::Result<Option<Vec<Segments>>> {
+    let generations = folder.generations(disk)?;
+    let Some(&oldest) = generations.iter().min() else { return Ok(None) };
+    if hard_state::is_in(&disk.list(&folder.of(oldest))?) {
+        // Later generations are unfinished.
+        let first = first_record(oldest);
+        return Ok(Some(vec![of_log(disk, folder, oldest, first..first)?]));
+    }
+    let mut parts = Vec::new();
+    for generation in generations {
+        let firsts = firsts_in(disk, &folder.of(generation))?;
+        parts.extend(firsts.into_iter().map(|first| (first, generation)));
+    }
+    parts.sort_unstable();
+    let segments = |(first, generation)| of_part(folder, generation, first..first);
+    Ok(Some(parts.into_iter().map(segments).collect()))
+}
+
+fn of_part(folder: &Folder, generation: u64, known: Range<u64>) -> Segments {
+    let log_id = folder.id_of(generation);
+    Segments { dir: folder.of(generation), log_id, firsts: vec![known.start], known }
+}
+
+fn of_log(
+    disk: &dyn Disk,
+    folder: &Folder,
+    generation: u64,
+    known: Range<u64>,
+) -> io::Result<Segments> {
+    let dir = folder.of(generation);
+    Ok(Segments { firsts: firsts_in(disk, &dir)?, dir, log_id: folder.log_id, known })
+}
+
+fn firsts_in(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u64>> {
+    match firsts(disk, dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        firsts => firsts,
     }
 }
 

@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
 
+use super::records::Records;
 use super::{Snapshot, Store, StoreError};
 use crate::error::ReadError;
-use crate::log::Log;
 use crate::record::Record;
 use crate::repair::Repair;
 
@@ -44,8 +44,6 @@ pub struct Scrubber {
     store: Store,
     reads_archive: bool,
     has_read_base: bool,
-    /// The generation that `kept` belongs to.
-    generation: u64,
     /// Entries that are still to be read.
     kept: Range<u64>,
     live: Range<u64>,
@@ -57,14 +55,13 @@ impl Store {
     /// Begins a pass over the entries before `committed_end`. An object of the archive that it finds damaged or missing
     /// becomes a [`lost_object`](Self::lost_object).
     pub fn scrubber(&self, committed_end: u64, reads_archive: bool) -> Scrubber {
-        let parts = self.parts();
-        // A blank record follows the commands.
-        let kept = parts.snapshot().map(Snapshot::entries).map_or(0..0, |it| it.start..it.end + 1);
+        // In format 3, a blank record follows the commands.
+        let kept =
+            self.parts().snapshot().map(Snapshot::entries).map_or(0..0, |it| it.start..it.end + 1);
         Scrubber {
             store: self.clone(),
             reads_archive,
             has_read_base: false,
-            generation: parts.generation(),
             kept,
             live: 0..committed_end,
             segment: None,
@@ -101,12 +98,10 @@ impl Scrubber {
             self.has_read_base = !matches!(read, Err(ScrubError::Postponed(_)));
             return read;
         }
-        // A new generation has just been written, from records that were checked.
-        if store.generation() != self.generation {
-            self.kept = 0..0;
-        }
-        if let Some(log) = store.kept_log().filter(|_| !self.kept.is_empty()) {
-            let read = read(&log, &mut self.kept, &mut self.segment, false);
+        if !self.kept.is_empty() {
+            let parts = store.parts();
+            let kept = parts.all().next().expect("a store has a part");
+            let read = read(&kept.log, &mut self.kept, &mut self.segment, false);
             return read.map_err(|error| match error {
                 ScrubError::Segment { path, error, .. } => {
                     ScrubError::Snapshot { path, why: error.to_string() }
@@ -139,20 +134,19 @@ impl Scrubber {
 
 /// Reads the first of `entries`, and takes them off. `begun` is the segment whose header was checked last.
 fn read(
-    log: &Log,
+    log: &dyn Records,
     entries: &mut Range<u64>,
     begun: &mut Option<u64>,
     reads_archive: bool,
 ) -> Result<usize, ScrubError> {
-    let segment = log.segments_from(entries.start).next();
+    let segment = log.segment_from(entries.start);
     let Some(segment) = segment.filter(|it| it.first_index.max(entries.start) < entries.end) else {
         entries.start = entries.end;
         return Ok(0);
     };
     let first = segment.first_index;
     entries.start = entries.start.max(first);
-    let records = match log.shared().check_file(entries.clone(), STEP_BYTES, *begun != Some(first))
-    {
+    let records = match log.check(entries.clone(), STEP_BYTES, *begun != Some(first)) {
         Ok(records) => records,
         Err(error) if error.is_out_of_files() => {
             return Err(ScrubError::Postponed(error.to_string()));
@@ -167,8 +161,10 @@ fn read(
         entries.start = last.index + 1;
         return Ok(records.iter().map(Record::stored_bytes).sum());
     }
-    let pointer = log.pointer(entries.start).filter(|_| reads_archive);
-    let Some((pointer, archive)) = pointer.zip(log.archive()) else {
+    let log = log.as_log().filter(|_| reads_archive);
+    let Some((pointer, archive)) =
+        log.and_then(|log| log.pointer(entries.start).zip(log.archive()))
+    else {
         entries.start = segment.end_index;
         return Ok(0);
     };

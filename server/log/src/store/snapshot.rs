@@ -1,8 +1,10 @@
 //! The files of a snapshot: the kept commands and the base, which stand for the purged beginning of the log.
 //!
-//! - `snapshot/current` describes the generation in use. Renaming it is the switch to the next one.
-//! - `snapshot/<generation>/` has a log of the kept commands, its index files, and `base`. The last record of that log
-//!   is blank and has a segment of its own, so all commands are in sealed segments.
+//! - `snapshot/current` describes the snapshot in use, and has its [manifest](super::manifest). Renaming it is the switch
+//!   to the next one.
+//! - `snapshot/<generation>/` has the parts that one purge, install or compaction has written, as far as they are in use.
+//!   The folder of the last purge or install also has `base`.
+//! - `snapshot/*.sum` are summaries of the parts' index files. Like those, they are derived.
 
 use std::io;
 use std::ops::Range;
@@ -14,33 +16,41 @@ use anabranch_core::planted::{self, Bug};
 use bytes::Bytes;
 
 use super::StoreError;
+use super::format3::first_record;
+use super::manifest::{Manifest, Part};
 use crate::disk::{Disk, OpenMode};
 use crate::index::Frontier;
 use crate::record::RecordId;
+use crate::segment;
 
 pub(super) const FOLDER: &str = "snapshot";
 const CURRENT: &str = "current";
-const BASE: &str = "base";
-const VERSION: u8 = 1;
+pub(super) const BASE: &str = "base";
+/// Versions of the description.
+const WITH_LOG: u8 = 1;
+const WITH_PARTS: u8 = 2;
 /// Least number of a kept record. No Raft log gets that far.
 pub(super) const KEPT: u64 = 1 << 62;
-/// Bits that count the records of one generation.
-const RECORD_BITS: u32 = 40;
 
 /// Returns a number that rises in regional order, over the kept and the live entries of one generation.
 pub fn entry_rank(entry: u64) -> u64 {
     entry ^ KEPT
 }
 
-/// Returns the number of a generation's first record. So no file or cached command of another one can pass for its own.
-pub(super) fn first_record(generation: u64) -> u64 {
-    KEPT + (generation << RECORD_BITS) % KEPT
+/// Place of the kept commands.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Layout {
+    Parts(Manifest),
+    /// A [log](super::format3) with so many commands.
+    Log {
+        commands: u64,
+    },
 }
 
-/// Description of one generation.
+/// Description of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Its number, from 1.
+    /// Number of the purge or install that has written its base, from 1. Compactions take numbers too.
     pub generation: u64,
     /// The last Raft entry that it stands for.
     pub last: RecordId,
@@ -48,7 +58,7 @@ pub struct Snapshot {
     pub(super) frontier: Frontier,
     /// For each origin, the last event that is not in a whole bundle.
     pub(super) purged: Context,
-    pub(super) commands: u64,
+    pub(super) layout: Layout,
     pub(super) folder: Folder,
 }
 
@@ -93,31 +103,58 @@ impl Snapshot {
         self.folder.of(self.generation)
     }
 
-    /// Returns the numbers of the records that hold commands.
-    pub(super) fn entries(&self) -> Range<u64> {
-        let first = first_record(self.generation);
-        first..first + self.commands
+    pub(super) fn manifest(&self) -> Option<&Manifest> {
+        if let Layout::Parts(manifest) = &self.layout { Some(manifest) } else { None }
     }
 
-    /// Writes the base and the description into the generation's folder, durably.
-    pub(super) fn prepare(&self, disk: &dyn Disk, base: &[Bytes]) -> io::Result<()> {
-        let dir = self.dir();
-        write(disk, &dir.join(BASE), self.folder.seed(self.generation), base)?;
+    /// Returns true if a part of an earlier snapshot is still in use.
+    pub(super) fn has(&self, part: &Part) -> bool {
+        let found = self.manifest().and_then(|manifest| manifest.part_at(part.entries().start));
+        found.is_some_and(|found| found.generation == part.generation)
+    }
+
+    /// Returns the number of kept commands.
+    pub(super) fn commands(&self) -> u64 {
+        match &self.layout {
+            Layout::Parts(manifest) => manifest.parts().last().map_or(0, |last| last.commands.end),
+            Layout::Log { commands } => *commands,
+        }
+    }
+
+    /// Returns the numbers from the first record with a command to the last.
+    pub(super) fn entries(&self) -> Range<u64> {
+        match &self.layout {
+            Layout::Parts(manifest) => {
+                KEPT..manifest.parts().last().map_or(KEPT, |last| last.entries().end)
+            }
+            Layout::Log { commands } => {
+                let first = first_record(self.generation);
+                first..first + commands
+            }
+        }
+    }
+
+    /// Writes the base into the generation's folder.
+    pub(super) fn write_base(&self, disk: &dyn Disk, base: &[Bytes]) -> io::Result<()> {
+        write(disk, &self.dir().join(BASE), self.folder.seed(self.generation), base)
+    }
+
+    /// Writes the description into the folder of a generation, and makes all files there durable.
+    pub(super) fn stage(&self, disk: &dyn Disk, generation: u64) -> io::Result<()> {
+        let dir = self.folder.of(generation);
         write(disk, &dir.join(CURRENT), self.folder.seed(0), &[self.encode().into()])?;
         disk.sync_dir(&dir)
     }
 
-    /// Makes a prepared generation the current one, durably.
-    pub(super) fn make_current(&self, disk: &dyn Disk) -> io::Result<()> {
-        disk.rename(&self.dir().join(CURRENT), &self.folder.path.join(CURRENT))?;
-        disk.sync_dir(&self.folder.path)
-    }
-
     fn encode(&self) -> Vec<u8> {
-        let mut out = vec![VERSION];
+        let mut out = vec![if self.manifest().is_some() { WITH_PARTS } else { WITH_LOG }];
         let RecordId { index, term, leader } = self.last;
-        for number in [self.generation, index, term, leader, self.commands] {
+        for number in [self.generation, index, term, leader] {
             out.put_varint(number);
+        }
+        match &self.layout {
+            Layout::Parts(manifest) => manifest.encode(&mut out),
+            Layout::Log { commands } => out.put_varint(*commands),
         }
         self.frontier.encode(&mut out);
         self.purged.encode(&mut out);
@@ -126,9 +163,6 @@ impl Snapshot {
 
     fn decode(folder: Folder, reader: &mut Reader) -> Result<Self, DecodeError> {
         let version = reader.byte("version")?;
-        if version != VERSION {
-            return Err(DecodeError::Invalid { what: "version", value: version.into() });
-        }
         Ok(Self {
             generation: reader.varint("generation")?,
             last: RecordId {
@@ -136,7 +170,11 @@ impl Snapshot {
                 term: reader.varint("term")?,
                 leader: reader.varint("leader")?,
             },
-            commands: reader.varint("commands")?,
+            layout: match version {
+                WITH_PARTS => Layout::Parts(Manifest::decode(reader)?),
+                WITH_LOG => Layout::Log { commands: reader.varint("commands")? },
+                _ => return Err(DecodeError::Invalid { what: "version", value: version.into() }),
+            },
             frontier: Frontier::decode(reader)?,
             purged: Context::decode(reader)?,
             folder,
@@ -154,6 +192,22 @@ pub(super) struct Folder {
 impl Folder {
     pub(super) fn of(&self, generation: u64) -> PathBuf {
         self.path.join(generation.to_string())
+    }
+
+    /// Returns the id that the checksums of a generation's parts depend on. So no part can pass for the one that it replaces.
+    pub(super) fn id_of(&self, generation: u64) -> [u8; 16] {
+        (u128::from_le_bytes(self.log_id) ^ (u128::from(generation) << 64)).to_le_bytes()
+    }
+
+    /// Returns the path of a part's segment.
+    pub(super) fn path_of(&self, part: &Part) -> PathBuf {
+        segment::path(&self.of(part.generation), part.entries().start)
+    }
+
+    /// Makes the description that a generation has staged the current one, durably.
+    pub(super) fn make_current(&self, disk: &dyn Disk, generation: u64) -> io::Result<()> {
+        disk.rename(&self.of(generation).join(CURRENT), &self.path.join(CURRENT))?;
+        disk.sync_dir(&self.path)
     }
 
     pub(super) fn current(&self, disk: &dyn Disk) -> Result<Option<Snapshot>, StoreError> {
@@ -182,6 +236,18 @@ impl Folder {
     pub(super) fn remove(&self, disk: &dyn Disk, generation: u64) {
         if let Err(error) = remove_all(disk, &self.of(generation)) {
             tracing::warn!(generation, %error, "failed to remove a snapshot that is not in use");
+        }
+    }
+
+    /// Removes the files of a generation that are not in use. If that fails, the next start tries again.
+    pub(super) fn tidy(&self, disk: &dyn Disk, generation: u64, is_used: impl Fn(&str) -> bool) {
+        let dir = self.of(generation);
+        let removed = disk.list(&dir).and_then(|names| {
+            let mut unused = names.iter().filter(|name| !is_used(name));
+            unused.try_for_each(|name| disk.remove(&dir.join(name)))
+        });
+        if let Err(error) = removed {
+            tracing::warn!(generation, %error, "failed to remove a part that is not in use");
         }
     }
 

@@ -25,8 +25,11 @@ impl Store {
     /// [`StoreError`] if a file cannot be read or written. The index is as usable as before: try again later.
     pub fn tend_index(&self) -> Result<bool, StoreError> {
         let _no_switch = self.hold_switch();
+        if self.shared.live.seal_applied()? > 0 {
+            return Ok(true);
+        }
         for part in self.parts().all().rev() {
-            if part.seal_applied()? > 0 || part.look_up(EventIndex::summarize)? {
+            if part.look_up(EventIndex::summarize)? {
                 return Ok(true);
             }
         }

@@ -1,4 +1,6 @@
-//! A store in two parts: reads, switches, crashes and damage.
+//! A store with a snapshot: reads, switches, crashes and damage.
+
+mod parts;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -11,7 +13,7 @@ use anabranch_core::codec::{Put, Reader};
 use anabranch_core::command::PlacedBundle;
 use anabranch_core::region::bucket_of;
 use anabranch_core::retention::Deleted;
-use anabranch_core::{Bundle, Command, Seq, Stamp};
+use anabranch_core::{Bundle, Command, Format, Seq, Stamp};
 use anabranch_log::disk::{Disk, MemoryDisk};
 use anabranch_log::index::Direction::{Backward, Forward};
 use anabranch_log::index::Wanted;
@@ -31,6 +33,7 @@ struct Node {
     log: Log,
     writer: Writer,
     store: Store,
+    format: Format,
 }
 
 /// Returns true if the tests purge this bundle.
@@ -54,7 +57,7 @@ impl Node {
         let options = StoreOptions { index_cache_bytes: 16 * 1024, ..StoreOptions::new(LOG_ID) };
         let (store, _) =
             Store::open(disk, "index".as_ref(), log.clone(), &options, log.durable_index())?;
-        let mut node = Self { log, writer, store };
+        let mut node = Self { log, writer, store, format: Format::NEWEST };
         node.shorten();
         Ok(node)
     }
@@ -87,7 +90,7 @@ impl Node {
 
     /// Copies the commands of `from` before `end`, with gaps for the garbage.
     fn thin(&self, from: &Store, end: u64) -> Result<(SnapshotWriter, Stamp), StoreError> {
-        let mut writer = self.store.begin_snapshot()?;
+        let mut writer = self.store.begin_snapshot(self.format)?;
         let mut commands = from.commands(end);
         let mut promised = Stamp::ZERO;
         while let Some(page) = commands.next_page(1_000)? {
@@ -167,8 +170,12 @@ fn check_replay<'a>(store: &Store, history: &'a History) -> Vec<&'a Known> {
 /// Checks every kind of read, from many places.
 fn check(store: &Store, history: &History, entries: u64) {
     let all = &history.known[..history.known.partition_point(|known| known.entry <= entries)];
+    check_reads(store, all, &check_replay(store, history));
+}
+
+/// Does the same, if only `left` of `all` events are not purged.
+fn check_reads(store: &Store, all: &[Known], left: &[&Known]) {
     assert_eq!(store.frontier().next_position, all.len() as u64);
-    let left = check_replay(store, history);
     let is_chosen = |known: &&Known| {
         known.position.is_multiple_of(23) || known.position.abs_diff(store.kept_end()) < 3
     };
@@ -221,6 +228,37 @@ fn check(store: &Store, history: &History, entries: u64) {
     }
 }
 
+/// Returns a table in which all events of one stream are deleted.
+fn deleted(stream: &str) -> Deleted {
+    let mut table = vec![3];
+    REGIONS.iter().for_each(|region| origin(region).encode(&mut table));
+    table.put_varint(1);
+    table.put_u16(bucket_of(stream) as u16);
+    table.put_varint(1);
+    table.put_slice_with_len(stream.as_bytes());
+    [0, 3, 9_999, 9_999, 9_999].into_iter().for_each(|number| table.put_varint(number));
+    Deleted::decode(&mut Reader::new(table.into())).unwrap()
+}
+
+/// Checks that the snapshot's folder has only files that are in use.
+fn check_files(disk: &MemoryDisk, store: &Store) {
+    let mut names = BTreeSet::from_iter(disk.list("snapshot".as_ref()).unwrap());
+    let summaries = names.extract_if(.., |name| name.ends_with(".sum")).count();
+    assert!(names.remove("current") && summaries <= store.index().summaries());
+    let parts = store.kept_parts();
+    let generations = parts.iter().map(|part| part.generation).chain([store.generation()]);
+    assert_eq!(names, generations.map(|it| it.to_string()).collect());
+    let count = |ending| -> usize {
+        names.iter().map(|name| files(disk, &format!("snapshot/{name}"), ending).len()).sum()
+    };
+    if !store.is_one_log() {
+        assert_eq!(
+            [".seg", ".idx", ""].map(count),
+            [parts.len(), parts.len(), 2 * parts.len() + 1]
+        );
+    }
+}
+
 fn files(disk: &MemoryDisk, dir: &str, ending: &str) -> Vec<PathBuf> {
     let names = disk.list(dir.as_ref()).unwrap().into_iter().filter(|name| name.ends_with(ending));
     names.map(|name| Path::new(dir).join(name)).collect()
@@ -239,7 +277,7 @@ fn both_parts_read_as_one_after_purges_restarts_and_the_loss_of_the_index() {
         assert_eq!(node.log.before(), Some(id(node.log.range().start - 1)));
         assert_eq!(files(&disk, "log", ".seg").len(), spared + 1);
         assert_eq!(files(&disk, "index", ".idx").len(), spared);
-        assert_eq!(files(&disk, "snapshot", "").len(), 2);
+        check_files(&disk, &node.store);
         if round == 2 {
             let index = [files(&disk, "index", ""), files(&disk, "snapshot/2", ".idx")];
             index.iter().flatten().for_each(|path| disk.remove(path).unwrap());
@@ -286,6 +324,10 @@ fn an_install_replaces_any_history_at_any_entry() {
 
 #[test]
 fn a_crash_at_any_step_leaves_the_old_generation_or_the_new_one() {
+    [Format(3), Format::NEWEST].into_iter().for_each(crash_at_any_step);
+}
+
+fn crash_at_any_step(format: Format) {
     let history = History::with_entries(3, 70);
     let giver = Node::with(&MemoryDisk::new(1), &history.entries);
     let disk = MemoryDisk::new(1);
@@ -300,6 +342,7 @@ fn a_crash_at_any_step_leaves_the_old_generation_or_the_new_one() {
         Ok(())
     }))
     .unwrap();
+    node.format = format;
     node.purge(2).unwrap();
     node.purge(1).unwrap();
     node.install(&giver.store, 70, 70);
@@ -313,7 +356,7 @@ fn a_crash_at_any_step_leaves_the_old_generation_or_the_new_one() {
         if let Some(snapshot) = store.snapshot() {
             assert_eq!(snapshot.base(image).unwrap(), "base");
             assert_eq!(log.range().start, snapshot.first_live());
-            assert_eq!(files(image, "snapshot", "").len(), 2);
+            check_files(image, &store);
         }
     }
     assert!(seen.into_iter().eq(0..=3));
@@ -339,7 +382,7 @@ fn a_purge_that_fails_at_any_step_can_be_repeated() {
         left.store(step, Relaxed);
         node.purge(1).or_else(|_| node.purge(1)).unwrap();
         if left.swap(u64::MAX, Relaxed) <= step {
-            return assert!(step > 30);
+            return assert!(step > 20);
         }
         check_replay(&node.store, &history);
         disk.crash();
@@ -374,7 +417,7 @@ fn damage_to_a_snapshot_is_reported_and_an_install_repairs_it() {
         let store =
             Store::open_empty(shared, "index".as_ref(), log.clone(), &StoreOptions::new(LOG_ID))
                 .unwrap();
-        Node { log, writer, store }.install(&giver.store, 50, 50);
+        Node { log, writer, store, format: Format::NEWEST }.install(&giver.store, 50, 50);
         assert_eq!(files(&disk, "snapshot", "").len(), 2);
         let store = Node::with(&disk, &[]).store;
         assert_eq!(store.frontier(), giver.store.frontier());
@@ -419,7 +462,7 @@ fn gaps_of_billions_of_events_cost_one_read_each() {
     };
     let bundles = vec![first, gap(header, &bundle)];
     let store = Node::with(&MemoryDisk::new(1), &[]).store;
-    let mut writer = store.begin_snapshot().unwrap();
+    let mut writer = store.begin_snapshot(Format::NEWEST).unwrap();
     writer.push(&Command::Import { position: 0, bundles, digests: vec![] }).unwrap();
     writer.finish_install(id(1), Stamp::ZERO, &[]).unwrap().commit().unwrap();
     assert!(replay(&store).unwrap().is_empty());
@@ -434,14 +477,7 @@ fn reads_compaction_and_compression_go_on_during_switches() {
     let disk = MemoryDisk::new(1);
     let mut node = Node::with(&disk, &history.entries);
     let store = node.store.clone();
-    let mut table = vec![3];
-    REGIONS.iter().for_each(|region| origin(region).encode(&mut table));
-    table.put_varint(1);
-    table.put_u16(bucket_of("cart-1") as u16);
-    table.put_varint(1);
-    table.put_slice_with_len(b"cart-1");
-    [0, 3, 9_999, 9_999, 9_999].into_iter().for_each(|number| table.put_varint(number));
-    let deleted = Deleted::decode(&mut Reader::new(table.into())).unwrap();
+    let deleted = deleted("cart-1");
     let mut compactor = Compactor::new(store.clone());
     let mut compressor = store.compressor();
     let mut tend = || {
@@ -465,7 +501,8 @@ fn reads_compaction_and_compression_go_on_during_switches() {
         }
     });
     (0..102).for_each(|_| tend());
-    assert!(store.damage().is_none() && store.kept_bytes() < store.kept_plain_bytes());
+    let plain_bytes = store.kept_parts().iter().map(|part| part.plain_bytes).sum();
+    assert!(store.damage().is_none() && store.kept_bytes() < plain_bytes);
     disk.crash();
     let store = Node::with(&disk, &[]).store;
     check_replay(&store, &history);

@@ -65,7 +65,8 @@ pub(super) fn each(
 
 /// Decodes events that were read from one stream, given from older to newer. Decodes each bundle only once.
 pub(super) fn placed(events: &[PlacedEvent]) -> Vec<Seen> {
-    let bundle = |event: &PlacedEvent| (event.source.entry, event.source.ordinal);
+    // A purge between two reads may give the number of an entry to another one.
+    let bundle = |event: &PlacedEvent| event.source.position..event.source.end_position();
     let bundles = events.chunk_by(|one, next| bundle(one) == bundle(next));
     let of_bundle = |events: &[PlacedEvent]| {
         let nth = |event: &PlacedEvent| (event.position - event.source.position) as usize;

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use anabranch_core::command::Command;
 use anabranch_core::{Context, Origin, Seq};
-use anabranch_log::store::{StoreError, entry_rank};
+use anabranch_log::store::StoreError;
 
 use super::place::in_one_generation;
 use super::view::View;
@@ -58,17 +58,21 @@ pub fn cut_abroad(
     let store = view.store();
     in_one_generation(store, || {
         let live = entries.start.max(store.first_live())..entries.end;
-        search(view, origin, events, vec![store.kept_entries(), live])
+        search(view, origin, events, live)
     })
 }
 
-/// Searches ranges of entries. Many entries tell nothing about that log, so it always reads the middle of the longest range.
+/// Searches the kept commands and the `live` entries, counted from 0. Many of them tell nothing about that log, so it
+/// always reads the middle of the longest range that is left.
 fn search(
     view: &impl View,
     origin: &Origin,
     events: u64,
-    mut open: Vec<Range<u64>>,
+    live: Range<u64>,
 ) -> Result<Context, StoreError> {
+    let store = view.store();
+    let kept = store.kept_commands();
+    let mut open = vec![0..kept, kept..kept + live.end.saturating_sub(live.start)];
     let mut bounds = Bounds { events, below: Context::new(), above: None };
     let newest = view.region(|region| region.peers().find(|word| word.origin == *origin).cloned());
     if newest.is_some_and(|newest| bounds.narrow(newest.frontier)) {
@@ -80,13 +84,15 @@ fn search(
         let Some(range) = open.pop() else { break };
         let middle = range.start.midpoint(range.end);
         open.extend([range.start..middle, middle + 1..range.end]);
-        let command = match view.store().read_entry(middle) {
+        let entry = middle.checked_sub(kept).map(|nth| live.start + nth);
+        let Some(entry) = entry.or_else(|| store.kept_entry(middle)) else { continue };
+        let command = match store.read_entry(entry) {
             Err(StoreError::NoCommand { .. }) => continue,
             command => command?,
         };
         for prefix in prefixes(&command, origin) {
             let is_below = bounds.narrow(prefix);
-            open.retain(|range| (entry_rank(range.start) > entry_rank(middle)) == is_below);
+            open.retain(|range| (range.start > middle) == is_below);
         }
     }
     Ok(bounds.certain())

@@ -138,7 +138,7 @@ fn step(
     let (number, part) = Part::of(command)?;
     let mut sink = match open.filter(|open| open.next_part == number) {
         Some(open) => open.sink,
-        None if number == 0 => Sink::new(machine)?,
+        None if number == 0 => Sink::new(machine),
         None => {
             return Err(SnapshotError::Invalid { what: "another entry has interrupted it" }.into());
         }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use anabranch_core::Format;
 use anabranch_core::region::{BUCKETS, Fingerprint, Region, StoredHead, bucket_of};
 use anabranch_log::derived::heads::{NewSeries, Pin};
 use anabranch_log::disk::Disk;
@@ -57,6 +58,11 @@ impl Arrival {
             streams: 0,
             buckets: vec![Fingerprint::default(); BUCKETS],
         })
+    }
+
+    /// Returns the format of the log that the base belongs to.
+    pub fn format(&self) -> Format {
+        self.arrived.region.format()
     }
 
     /// Adds the next head.

@@ -55,7 +55,7 @@ impl Filling {
         let options = StoreOptions::new(config.log.log_id);
         let index = config.dir.join("index");
         let store = Store::open_empty(Arc::clone(&disk), &index, log.clone(), &options)?;
-        Ok(Self { intake: Intake::begin(disk, config, &store)?, log })
+        Ok(Self { intake: Intake::new(disk, config, store), log })
     }
 
     /// Stores the next chunk.

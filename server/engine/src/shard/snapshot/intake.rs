@@ -22,15 +22,15 @@ pub(super) struct Intake {
     /// Number of the next chunk.
     number: u64,
     stage: Stage,
-    writer: SnapshotWriter,
+    store: Store,
 }
 
 /// The chunks that may come next.
 enum Stage {
     Begin,
     State { held: Vec<u8>, total: u64 },
-    Content(Box<Arrival>),
-    Ended(Box<Arrived>),
+    Content(Box<Arrival>, Box<SnapshotWriter>),
+    Ended(Box<Arrived>, Box<SnapshotWriter>),
     Failed,
 }
 
@@ -42,19 +42,9 @@ pub(super) struct Kept {
 }
 
 impl Intake {
-    pub(super) fn begin(
-        disk: Arc<dyn Disk>,
-        config: &ShardConfig,
-        store: &Store,
-    ) -> Result<Self, SnapshotError> {
-        Ok(Self {
-            disk,
-            dir: config.dir.clone(),
-            log_id: config.log.log_id,
-            number: 0,
-            stage: Stage::Begin,
-            writer: store.begin_snapshot()?,
-        })
+    pub(super) fn new(disk: Arc<dyn Disk>, config: &ShardConfig, store: Store) -> Self {
+        let (dir, log_id) = (config.dir.clone(), config.log.log_id);
+        Self { disk, dir, log_id, number: 0, stage: Stage::Begin, store }
     }
 
     /// Stores the next chunk, and shows its commands to `see`. After an error, all further calls fail.
@@ -75,18 +65,20 @@ impl Intake {
                 held.extend_from_slice(&bytes);
                 self.after_state(held, total)?
             }
-            (Stage::Content(mut arrival), Chunk::Heads(heads)) => {
+            (Stage::Content(mut arrival, writer), Chunk::Heads(heads)) => {
                 heads.iter().try_for_each(|(name, head)| arrival.push_head(name, head))?;
-                Stage::Content(arrival)
+                Stage::Content(arrival, writer)
             }
-            (stage @ Stage::Content(_), Chunk::Commands(commands)) => {
+            (Stage::Content(arrival, mut writer), Chunk::Commands(commands)) => {
                 for command in &commands {
-                    self.writer.push(command)?;
+                    writer.push(command)?;
                     see(command);
                 }
-                stage
+                Stage::Content(arrival, writer)
             }
-            (Stage::Content(arrival), Chunk::End) => Stage::Ended(Box::new(arrival.finish()?)),
+            (Stage::Content(arrival, writer), Chunk::End) => {
+                Stage::Ended(Box::new(arrival.finish()?), writer)
+            }
             _ => return Err(SnapshotError::Invalid { what: "its chunks are out of order" }),
         };
         Ok(())
@@ -99,7 +91,8 @@ impl Intake {
         require(held.len() as u64 == total, "its state is larger than announced")?;
         let base = Base::decode(held.into())?;
         let arrival = Arrival::begin(Arc::clone(&self.disk), &self.dir, self.log_id, base)?;
-        Ok(Stage::Content(Box::new(arrival)))
+        let writer = self.store.begin_snapshot(arrival.format())?;
+        Ok(Stage::Content(Box::new(arrival), Box::new(writer)))
     }
 
     /// Checks that the events are those of the state. `edit` may then change the state.
@@ -109,18 +102,18 @@ impl Intake {
         self,
         edit: impl FnOnce(&mut Arrived) -> Result<(), SnapshotError>,
     ) -> Result<(Arrived, Kept), SnapshotError> {
-        let Stage::Ended(mut arrived) = self.stage else {
+        let Stage::Ended(mut arrived, writer) = self.stage else {
             return Err(SnapshotError::Invalid { what: "its end is missing" });
         };
         let region = arrived.region();
-        let events = self.writer.frontier();
+        let events = writer.frontier();
         let fit = store_equals(events, region).is_ok() && events.stamp <= region.last_stamp();
         require(fit, "its events do not fit its state")?;
         edit(&mut arrived)?;
         let resume = Resume { index: arrived.base().entry, bytes: arrived.base().resume.clone() };
         let last = resume.entry()?;
         let stamp = arrived.region().last_stamp();
-        let prepared = self.writer.finish_install(last, stamp, &[arrived.stored()])?;
+        let prepared = writer.finish_install(last, stamp, &[arrived.stored()])?;
         Ok((*arrived, Kept { prepared, last, resume }))
     }
 }

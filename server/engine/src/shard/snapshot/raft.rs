@@ -29,7 +29,7 @@ impl Snapshots for Checkpointer {
     }
 
     fn sink(self: Arc<Self>) -> Result<Box<dyn SnapshotSink>, SnapshotFailed> {
-        Ok(Box::new(Sink::new(&self)?))
+        Ok(Box::new(Sink::new(&self)))
     }
 
     fn format(&self) -> Format {

@@ -28,10 +28,10 @@ pub(in crate::shard) struct Received {
 }
 
 impl Sink {
-    pub(in crate::shard) fn new(machine: &Arc<Checkpointer>) -> Result<Self, SnapshotError> {
+    pub(in crate::shard) fn new(machine: &Arc<Checkpointer>) -> Self {
         let disk = Arc::clone(&machine.parts.disk);
-        let intake = Intake::begin(disk, &machine.config, machine.state.store())?;
-        Ok(Self { machine: Arc::clone(machine), intake, missing: Missing::default() })
+        let intake = Intake::new(disk, &machine.config, machine.state.store().clone());
+        Self { machine: Arc::clone(machine), intake, missing: Missing::default() }
     }
 
     /// Stores the next chunk. The keys of its payloads must be stored before.

@@ -1,9 +1,11 @@
 //! Purging's turn in a round of upkeep (ADR 0042).
 //!
-//! A turn takes the garbage that all regions know ([`ripe`]), and estimates where a purge pays ([`survey`]). It copies
-//! the survivors ([`copy`]), adds a base, and switches the store. Until that switch, giving up changes nothing.
+//! A turn takes the garbage that all regions know ([`ripe`]), estimates what is left of each part ([`survey`]), and
+//! chooses the ranges where a purge pays ([`plan`]). It copies their survivors ([`copy`]), adds a base, and switches the
+//! store. Until that switch, giving up changes nothing.
 
 mod copy;
+mod plan;
 mod ripe;
 mod survey;
 
@@ -12,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::Context;
+use anabranch_core::{Context, Region};
 use anabranch_log::store::{PreparedSnapshot, StoreError};
 use anabranch_raft::RaftGroup;
 use anabranch_views::conflicts::{ConflictError, Conflicts};
@@ -25,9 +27,10 @@ use crate::shard::invariants::{Violation, store_covers};
 use crate::shard::machine::{Checkpointer, Pinned};
 use crate::shard::rest::Rest;
 use crate::shard::trusted_clock::TrustedClock;
-use copy::Copying;
+use copy::{Copying, Written};
+use plan::{Limits, Plan};
 use ripe::{Known, Ripening, may_purge};
-use survey::{Backoff, Plan, Survey};
+use survey::{Backoff, Survey};
 
 /// Longest time for which a snapshot that is being read holds a purge back. The reader must then begin again.
 const READERS_WITHIN: Duration = Duration::from_secs(6 * 3600);
@@ -56,10 +59,11 @@ enum Skipped {
 struct Copied {
     snapshot: PreparedSnapshot,
     base: Pinned,
-    kept_bytes: u64,
     plan: Plan,
+    /// Bytes that were written for each range of the plan.
+    sizes: Vec<u64>,
     horizon: Context,
-    dropped: u64,
+    dropped_events: u64,
     at: Instant,
 }
 
@@ -69,7 +73,7 @@ struct Progress {
     installs: u64,
     ripening: Ripening,
     survey: Survey,
-    /// Wait after purges that failed, or freed little.
+    /// Wait after purges that failed.
     backoff: Backoff,
     copied: Option<Copied>,
 }
@@ -169,14 +173,20 @@ impl Purging {
             let sampled = sampled.await?;
             self.progress.survey.note(sampled);
         }
-        Ok(self.progress.survey.plan(self.machine.state_bytes()).map(|plan| (known, plan)))
+        let store = self.machine.state.store();
+        let limits = Limits {
+            base_bytes: self.machine.state_bytes(),
+            part_bytes: store.part_bytes(),
+            is_one_log: store.is_one_log(),
+        };
+        Ok(self.progress.survey.plan(limits).map(|plan| (known, plan)))
     }
 
     async fn copy(&mut self, known: Known, plan: Plan) -> Result<Copied, Skipped> {
         let Known { garbage, final_cut, .. } = known;
         let deleted = garbage.deleted().clone();
         let held = plan.held.clone();
-        let bytes = plan.surviving_bytes + self.machine.state_bytes();
+        let bytes = plan.surviving_bytes() + self.machine.state_bytes();
         let horizon = self
             .step(move |machine| {
                 check_room(machine, 2 * bytes)?;
@@ -189,10 +199,12 @@ impl Purging {
             needed = self.conflicts.needed(&horizon, deleted, Instant::now() + CATCH_UP_WITHIN) => needed?,
         };
         let first_live = plan.first_live;
+        let ranges = plan.ranges.clone();
         let below = horizon.clone();
         let mut copying = self
             .step(move |machine| {
-                Ok(Copying::begin(machine.state.store(), first_live, garbage, below, needed)?)
+                let format = machine.state.region(Region::format);
+                Ok(Copying::begin(machine.state.store(), format, ranges, garbage, below, needed)?)
             })
             .await?;
         while !copying.is_done() {
@@ -205,8 +217,8 @@ impl Purging {
                 })
                 .await?;
         }
-        let (writer, dropped) = self.step(move |_| copying.finish()).await?;
-        let kept_bytes = writer.bytes();
+        let Written { writer, sizes, dropped_events } =
+            self.step(move |_| copying.finish()).await?;
         let below = horizon.clone();
         let (base, snapshot) = self
             .work(move |machine| {
@@ -222,12 +234,12 @@ impl Purging {
             }
             self.pause(DURABLE_LOOK).await?;
         }
-        Ok(Copied { snapshot, base, kept_bytes, plan, horizon, dropped, at: Instant::now() })
+        Ok(Copied { snapshot, base, plan, sizes, horizon, dropped_events, at: Instant::now() })
     }
 
     async fn switch(&mut self, copied: Copied) -> Result<(), Skipped> {
-        let Copied { kept_bytes, dropped, plan: Plan { first_live, passed_bytes, .. }, .. } =
-            copied;
+        let Copied { dropped_events, plan: Plan { first_live, .. }, .. } = copied;
+        let written = Vec::from_iter(copied.plan.ranges.iter().cloned().zip(copied.sizes.clone()));
         let is_patient = copied.at.elapsed() < READERS_WITHIN;
         let is_sending = self.raft.is_sending_snapshot();
         self.progress.copied = self
@@ -251,13 +263,10 @@ impl Purging {
         }
         self.raft.purge();
         self.machine.state.tally().purges.fetch_add(1, Ordering::Relaxed);
-        tracing::info!(first_live, events = dropped, kept_bytes, "purged the log");
-        self.progress.survey.purged(first_live);
-        if kept_bytes > passed_bytes / 4 * 3 {
-            self.progress.backoff.lengthen();
-        } else {
-            self.progress.backoff = Backoff::default();
-        }
+        let kept_bytes: u64 = written.iter().map(|(_, bytes)| bytes).sum();
+        tracing::info!(first_live, events = dropped_events, kept_bytes, "purged the log");
+        written.iter().for_each(|(range, bytes)| self.progress.survey.purged(range, *bytes));
+        self.progress.backoff = Backoff::default();
         Ok(())
     }
 

@@ -82,7 +82,7 @@ impl History {
         let skipped = command.position().map_or(0, |position| position.saturating_sub(next));
         if entry >= KEPT {
             // A snapshot has no refused commands.
-            self.frontier.next_position += skipped + command.events();
+            self.frontier.next_position = command.position().unwrap_or(next) + command.events();
         } else {
             let mut frontier = self.frontier.clone();
             frontier.next_position += if self.may_skip { skipped } else { 0 };

@@ -1,14 +1,15 @@
-//! Copies the survivors of a store's old part into a new snapshot, in small steps.
+//! Copies the survivors of some ranges of a store into new parts, in small steps.
 
 use anabranch_core::command::PlacedBundle;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::purge::{Garbage, Source, Thinner};
 use anabranch_core::retention::Deleted;
-use anabranch_core::{Bundle, Context, EventRef, Origin, Seq};
+use anabranch_core::{Bundle, Command, Context, EventRef, Format, Origin, Seq};
 use anabranch_log::store::{Commands, SnapshotWriter, Store, StoreError};
 use anabranch_views::conflicts::Needed;
 
 use super::Skipped;
+use super::plan::Estimate;
 use crate::shard::invariants::{Survivors, ensure};
 use crate::shard::upkeep::giving_way;
 
@@ -16,11 +17,14 @@ use crate::shard::upkeep::giving_way;
 const STEP_BYTES: usize = 128 * 1024;
 
 pub(super) struct Copying {
-    commands: Commands,
+    ranges: Vec<Estimate>,
+    /// Bytes that were written for each finished range.
+    sizes: Vec<u64>,
+    /// Rest of the next range, once it is begun.
+    commands: Option<Commands>,
     thinner: Thinner,
     source: Stored,
     writer: SnapshotWriter,
-    is_done: bool,
     deleted: Deleted,
     read: Survivors,
     written: Survivors,
@@ -50,28 +54,39 @@ impl Source for Stored {
     }
 }
 
+/// New parts that are not finished yet.
+pub(super) struct Written {
+    pub writer: SnapshotWriter,
+    /// Bytes that were written for each range.
+    pub sizes: Vec<u64>,
+    pub dropped_events: u64,
+}
+
 impl Copying {
     pub(super) fn begin(
         store: &Store,
-        end_entry: u64,
+        format: Format,
+        ranges: Vec<Estimate>,
         garbage: Garbage,
         horizon: Context,
         needed: Needed,
     ) -> Result<Self, StoreError> {
+        let cuts = Vec::from_iter(ranges.iter().map(|range| range.held.clone()));
         Ok(Self {
+            ranges,
+            sizes: Vec::new(),
+            commands: None,
             deleted: garbage.deleted().clone(),
             read: Survivors::default(),
             written: Survivors::default(),
-            commands: store.commands(end_entry),
-            thinner: Thinner::new(garbage, horizon),
+            thinner: Thinner::new(garbage, horizon, &cuts),
             source: Stored { store: store.clone(), needed },
-            writer: store.begin_snapshot()?,
-            is_done: false,
+            writer: store.begin_snapshot(format)?,
         })
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.is_done
+        self.sizes.len() == self.ranges.len()
     }
 
     /// Returns the bytes that were written so far.
@@ -81,28 +96,43 @@ impl Copying {
 
     pub(super) fn step(&mut self) -> Result<(), StoreError> {
         let give_way = giving_way();
-        let page = self.commands.next_page(STEP_BYTES)?;
-        self.is_done = page.is_none();
-        for command in page.iter().flatten() {
+        let mut commands = self.commands.take().map_or_else(|| self.begin_range(), Ok)?;
+        let Some(page) = commands.next_page(STEP_BYTES)? else {
+            let last = self.thinner.end_range();
+            self.write(last)?;
+            self.sizes.push(self.bytes() - self.sizes.iter().sum::<u64>());
+            return Ok(());
+        };
+        self.commands = Some(commands);
+        for command in &page {
             self.read.add(command, &self.deleted);
-            for kept in self.thinner.push(command, &mut self.source)? {
-                self.written.add(&kept, &self.deleted);
-                self.writer.push(&kept)?;
-            }
+            let kept = self.thinner.push(command, &mut self.source)?;
+            self.write(kept)?;
             give_way();
         }
         Ok(())
     }
 
-    /// Returns the writer, and the number of dropped events.
-    pub(super) fn finish(mut self) -> Result<(SnapshotWriter, u64), Skipped> {
-        let dropped = self.thinner.dropped();
-        if let Some(last) = self.thinner.finish() {
-            self.written.add(&last, &self.deleted);
-            self.writer.push(&last)?;
-        }
+    fn begin_range(&mut self) -> Result<Commands, StoreError> {
+        let range = &self.ranges[self.sizes.len()];
+        self.writer.keep_until(range.positions().start)?;
+        Ok(self.source.store.commands_within(&range.positions(), range.end_entry))
+    }
+
+    fn write(&mut self, kept: impl IntoIterator<Item = Command>) -> Result<(), StoreError> {
+        kept.into_iter().try_for_each(|command| {
+            self.written.add(&command, &self.deleted);
+            self.writer.push(&command)
+        })
+    }
+
+    pub(super) fn finish(self) -> Result<Written, Skipped> {
         let is_whole = self.read == self.written || planted::is(Bug::PurgeDropsLiveEvents);
         ensure(is_whole, "a purge would drop events that are not deleted")?;
-        Ok((self.writer, dropped))
+        Ok(Written {
+            writer: self.writer,
+            sizes: self.sizes,
+            dropped_events: self.thinner.dropped(),
+        })
     }
 }
