@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Renders a Helm chart and checks what comes out. Called by scripts/helm.sh: check-chart.py CHART BINARY"""
 
+import json
 import subprocess
 import sys
 import tempfile
@@ -115,11 +116,13 @@ def main(folder: str, binary: str) -> None:
     check_adapted(folder)
     check_patches(folder)
     print("a company's values and patches reach their objects")
+    check_tenants(folder, binary)
+    print("two installations share no object, address or CA")
 
 
-def render(folder: str, values: dict) -> list[dict]:
+def render(folder: str, values: dict, namespace: str = "events") -> list[dict]:
     with Chart.load(folder) as chart:
-        rendered = chart.render(values, name="eu", namespace="events")
+        rendered = chart.render(values, name="eu", namespace=namespace)
     texts = [text for path, text in rendered.items() if path.endswith(".yaml")]
     return [item for text in texts for item in yaml.safe_load_all(text) if item]
 
@@ -171,6 +174,29 @@ def check_patches(folder: str) -> None:
             own |= {"args": ["serve"], "env": own["env"] + container["env"]}
             del own["livenessProbe"]
     assert render(folder, {"patches": patches}) == wanted
+
+
+def check_tenants(folder: str, binary: str) -> None:
+    """Runs the manual's commands for two installations, and renders the region `eu` of each."""
+    commands = [line.split()[1:] for line in PAGE.splitlines() if line.startswith("anabranch init ") and "--out" in line]
+    assert len(commands) == 2, commands
+    # An object outside a namespace would belong to both.
+    namespaced = {"ConfigMap", "Service", "StatefulSet", "PodDisruptionBudget", "ServiceMonitor", "PrometheusRule"}
+    authorities = set()
+    with tempfile.TemporaryDirectory() as work:
+        for command in commands:
+            tenant = command[-1]
+            hosts = [f"eu-{node}.{tenant}.example.com" for node in (1, 2, 3)]
+            Path(work, f"{tenant}.toml").write_text(f'cluster = "{tenant}"\nregions.eu.hosts = {json.dumps(hosts)}\n')
+            subprocess.run([Path(binary).resolve(), *command], cwd=work, check=True, capture_output=True)
+            values = json.loads(Path(work, tenant, "eu/values.json").read_bytes())
+            objects = render(folder, values | {"monitoring": {"metrics": True, "alerts": True}}, tenant)
+            assert {item["kind"] for item in objects} == namespaced, tenant
+            assert all(item["metadata"].get("namespace", tenant) == tenant for item in objects)
+            config = next(item for item in objects if item["metadata"]["name"] == "eu-config")["data"]["region.toml"]
+            assert f'cluster = "{tenant}"' in config and config.count(f".eu-nodes.{tenant}.svc") == config.count(".svc") > 0
+            authorities.add(Path(work, tenant, "keys/ca.pem").read_bytes())
+    assert len(authorities) == 2
 
 
 def check_objects(objects: list[dict]) -> None:
