@@ -37,7 +37,7 @@ pub struct GrowthArgs {
     /// Line of TOML for the nodes of the first binary; can be repeated
     #[arg(long)]
     set: Vec<String>,
-    /// Bytes of each payload, except in `segments`, `streams`, `keys` and `history`
+    /// Bytes of each payload, except in `segments`, `survivors`, `streams`, `keys` and `history`
     #[arg(long, default_value_t = 208)]
     payload: usize,
     /// `subscribers`: number of events in other streams
@@ -85,6 +85,8 @@ enum Case {
     Subscribers,
     /// Disk and memory that an expired event leaves, by events
     Expired,
+    /// Cost of purging 300,000 events, by the events in the snapshot
+    Survivors,
     /// A store whose live data does not grow, by seconds of load
     Steady,
     /// Memory and time to start, by streams
@@ -122,6 +124,7 @@ impl Case {
             Self::Rare => ("events", &[500_000, 5_000_000]),
             Self::Subscribers => ("subscribers", &[2, 400]),
             Self::Expired => ("events", &[500_000]),
+            Self::Survivors => ("events", &[100_000, 1_000_000]),
             Self::Steady => ("s", &[300, 1_800]),
             Self::Streams => ("streams", &[1_000_000, 20_000_000]),
             Self::History => ("KiB a segment", &[1_024]),
@@ -141,6 +144,7 @@ impl Case {
             Self::Rare => reads::rare(args, launch, size).await,
             Self::Subscribers => load::subscribers(args, launch, size).await,
             Self::Expired => space::expired(args, launch, size).await,
+            Self::Survivors => space::survivors(args, launch, size).await,
             Self::Steady => steady::measure(args, launch, size).await,
             Self::Streams => space::streams(args, launch, size).await,
             Self::History => space::history(args, launch, size).await,

@@ -12,7 +12,7 @@ use rand::{Rng, SeedableRng};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use super::store::{MIB, Store, filler};
+use super::store::{MIB, Store, busy_stream, filler};
 use super::{Figures, GrowthArgs, figures};
 use crate::disasters::GIVE_UP_AFTER;
 use crate::disk;
@@ -22,6 +22,8 @@ use crate::processes::Launch;
 const QUIET: Duration = Duration::from_secs(6);
 /// Number of old streams that get a conditional append.
 const SAMPLES: u64 = 1_000;
+/// Number of events that expire beside the survivors.
+const EXPIRING: u64 = 300_000;
 
 /// Returns the name of a stream, with a UUID that follows from its number.
 fn order(number: u64) -> String {
@@ -31,17 +33,8 @@ fn order(number: u64) -> String {
 }
 
 /// Lets events expire, five in each stream. A tenth as many go first, so that fixed costs are left out.
-pub async fn expired(
-    args: &GrowthArgs,
-    mut launch: Launch,
-    events: u64,
-) -> anyhow::Result<Figures> {
-    launch.common.log.segment_size = Size(1 << 20);
-    launch.common.log.compact_every = Span::millis(500);
-    launch.common.log.purge_after = Span::millis(1_000);
-    let mut store = Store::start(args, launch).await?;
-    let rule = Rule::new(None, Some(1_000))?;
-    store.client.set_retention(Scope::Category("order".into()), rule).await?;
+pub async fn expired(args: &GrowthArgs, launch: Launch, events: u64) -> anyhow::Result<Figures> {
+    let mut store = start_expiring(args, launch).await?;
     let first = events.div_ceil(50) * 5;
     let before = expire(args, &mut store, 0..first).await?;
     let after = expire(args, &mut store, first..first + events).await?;
@@ -58,15 +51,7 @@ async fn expire(
 ) -> anyhow::Result<Figures> {
     let last = order(numbers.end / 5);
     store.fill(numbers, &filler(args.payload), |nth| order(nth / 5)).await?;
-    // Only sealed segments are compacted. This event fills the newest one, and the record of its expiry seals it.
-    store.client.append(&last, filler(1 << 20)).await?;
-    let began = Instant::now();
-    while !store.client.read_stream(&last).collect().await?.is_empty() {
-        ensure!(began.elapsed() < GIVE_UP_AFTER, "{last} does not expire");
-        sleep(Duration::from_secs(1)).await;
-    }
-    await_compaction(store).await?;
-    store.expect("order", 0).await?;
+    await_expiry(store, &last).await?;
     store.restart().await?;
     store.rest().await?;
     let bytes = |folder| disk::allocated(&store.data.join(folder)).map(|bytes| bytes as f64);
@@ -79,11 +64,74 @@ async fn expire(
     ]))
 }
 
+/// Waits until all orders have expired, and their space is back. `last` is a stream for one more.
+async fn await_expiry(store: &Store, last: &str) -> anyhow::Result<()> {
+    // Only sealed segments are compacted. This event fills the newest one, and the record of its expiry seals it.
+    store.client.append(last, filler(1 << 20)).await?;
+    let began = Instant::now();
+    while !store.client.read_stream(last).collect().await?.is_empty() {
+        ensure!(began.elapsed() < GIVE_UP_AFTER, "{last} does not expire");
+        sleep(Duration::from_secs(1)).await;
+    }
+    await_compaction(store).await?;
+    store.expect("order", 0).await
+}
+
+/// Lets a fixed number of events expire in a store whose snapshot has `survivors` events.
+pub async fn survivors(
+    args: &GrowthArgs,
+    launch: Launch,
+    survivors: u64,
+) -> anyhow::Result<Figures> {
+    let mut store = start_expiring(args, launch).await?;
+    let expiring = async |store: &Store, events| {
+        store.fill(0..events, &filler(0), |nth| order(nth % 1_000)).await?;
+        await_expiry(store, &order(0)).await
+    };
+    store.fill(0..survivors, &filler(0), busy_stream).await?;
+    // A purge passes the survivors only if it frees more than it copies.
+    expiring(&store, 2 * survivors).await?;
+    let kept = store.kept()?;
+    ensure!(store.sealed()?.len() < 4, "the survivors are not in the snapshot");
+    let disk = |store: &Store| disk::allocated(&store.data.join("shard-0")).map(|it| it as f64);
+    let before = disk(&store)?;
+    let watch = store.stopwatch()?;
+    expiring(&store, EXPIRING).await?;
+    let cpu = watch.elapsed()?;
+    let now = store.kept()?;
+    let rewritten = kept.iter().filter(|(path, _)| !now.contains_key(*path)).map(|it| it.1);
+    let all = figures(&[
+        ("snapshot, MiB", kept.values().sum::<u64>() as f64 / MIB),
+        (
+            "share of it that is rewritten",
+            rewritten.sum::<u64>() as f64 / kept.values().sum::<u64>() as f64,
+        ),
+        ("disk that an expired event leaves, B", (disk(&store)? - before) / EXPIRING as f64),
+        ("an expired event, CPU µs", cpu.as_secs_f64() * 1e6 / EXPIRING as f64),
+    ]);
+    store.restart().await?;
+    store.expect("busy", survivors).await?;
+    Ok(all)
+}
+
+/// Starts a node with small segments, on which orders expire and are purged within seconds.
+async fn start_expiring(args: &GrowthArgs, mut launch: Launch) -> anyhow::Result<Store> {
+    launch.common.log.segment_size = Size(1 << 20);
+    launch.common.log.compact_every = Span::millis(500);
+    launch.common.log.purge_after = Span::millis(1_000);
+    let store = Store::start(args, launch).await?;
+    let rule = Rule::new(None, Some(1_000))?;
+    store.client.set_retention(Scope::Category("order".into()), rule).await?;
+    Ok(store)
+}
+
 async fn await_compaction(store: &Store) -> anyhow::Result<()> {
     loop {
         let before = store.sealed()?;
         sleep(QUIET).await;
-        if store.sealed()? == before && !store.is_purging() {
+        // A purge changes no segment until it ends.
+        store.rest().await?;
+        if store.sealed()? == before {
             return Ok(());
         }
     }

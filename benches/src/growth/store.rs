@@ -1,5 +1,6 @@
 //! One node in a folder of its own: fills it, restarts it, and measures it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -131,12 +132,13 @@ impl Store {
         Ok(self.target.pids()?[0].to_string())
     }
 
-    /// Returns true while a snapshot is being written: there is a folder besides the current one.
-    pub fn is_purging(&self) -> bool {
-        let snapshots = self.data.join("shard-0/snapshot");
-        let entries = snapshots.read_dir().into_iter().flatten().flatten();
-        let folders = entries.filter(|entry| entry.path().is_dir()).count();
-        folders > usize::from(snapshots.join("current").exists())
+    /// Returns the length of each segment in the snapshot.
+    pub fn kept(&self) -> anyhow::Result<BTreeMap<PathBuf, u64>> {
+        let folder = self.data.join("shard-0/snapshot");
+        let mut files =
+            if folder.exists() { crate::disk::files(&folder)? } else { BTreeMap::new() };
+        files.retain(|path, _| path.extension().is_some_and(|it| it == "seg"));
+        Ok(files)
     }
 
     /// Returns the length of each sealed segment.
