@@ -282,7 +282,8 @@ impl<V: View> Conflicts<V> {
         events: Vec<Asked>,
         deadline: Instant,
     ) -> Result<Vec<Option<Concurrency>>, ConflictError> {
-        let end = events.iter().map(|event| event.position + 1).max().unwrap_or_default();
+        // Rivals, policies and resolutions may come after the events.
+        let end = events.iter().map(|event| event.position + 1).fold(self.end(order), u64::max);
         let read = move |side: &Side| Ok(standing::of_events(side, &events)?);
         self.read(order, end, deadline, read).await
     }

@@ -551,6 +551,35 @@ async fn policies_and_resolutions_decide_alike_in_all_regions_and_orders() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_standing_of_an_event_waits_for_a_later_rival_policy_or_resolution() {
+    let eu = Site::new("eu", &["eu", "us"], 8);
+    let us = Site::new("us", &["eu", "us"], 8);
+    let mut kept = Kept::new(&eu);
+    eu.append(10, vec![vec![event("cart-1", "E", 1)]]);
+    let Known { stream, dot: first, stamp, .. } = known(&eu).remove(0);
+    let asked = vec![Asked { stream, dot: first.clone(), stamp, position: 0, bundle_position: 0 }];
+    let steps = [
+        (&us, event("cart-1", "E", 1), Standing::Kept),
+        (&eu, policy(&Policy::Resolver, 1), Standing::Open),
+        (&eu, resolution(&first, None), Standing::Won),
+    ];
+    kept.follow();
+    for (ms, (site, event, wanted)) in (20..).step_by(10).zip(steps) {
+        site.append(ms, vec![vec![event]]);
+        settle(&[Arc::clone(&eu), Arc::clone(&us)], ms + 5);
+        for order in BOTH {
+            let early = kept.conflicts.concurrency(order, asked.clone(), soon()).await;
+            assert!(matches!(early, Err(ConflictError::Behind { .. })), "{order:?}: {early:?}");
+        }
+        kept.follow();
+        for order in BOTH {
+            let found = kept.conflicts.concurrency(order, asked.clone(), soon()).await.unwrap();
+            assert_eq!(found[0].as_ref().map(|found| found.standing), Some(wanted), "{order:?}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_single_region_has_no_conflicts_and_searches_only_for_policies() {
     let alone = Site::new("eu", &["eu"], 8);
