@@ -148,6 +148,12 @@ async fn a_node_whose_disk_fails_reports_it() {
     let environment = Environment { storage, ..Environment::system() };
     let node = Node::start(configs[0].clone().validate().unwrap(), environment).await.unwrap();
     let client = client(&configs);
+    // The node records its birth in the background. That sync must not be the one that fails.
+    until("the birth is recorded", async || {
+        let identity = disk.content("identity.toml".as_ref()).unwrap();
+        String::from_utf8(identity).unwrap().contains("incarnation = ")
+    })
+    .await;
     client.append("s-1", event("Written")).await.unwrap();
     disk.fail_sync(1);
     let lost = client.append("s-1", event("Lost")).timeout(Duration::from_secs(2)).await;
