@@ -66,6 +66,7 @@ fuzz *args:
 bugs:
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --jobs 1
     cargo test --release -p anabranch-core --features planted-bugs --lib --test model planted
+    cargo test --release -p anabranch-log --features planted-bugs --lib planted
     cargo test --release -p anabranch-sim --features planted-bugs --test upgrades --test disasters
 
 # Runs the planted bugs and the full sweep, in which every permitted pair of features and faults must meet. Takes hours.

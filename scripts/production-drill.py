@@ -289,7 +289,7 @@ def await_backup(region: str = "eu") -> None:
 
 
 def drill(machines: Machines, load: Load) -> None:
-    eventually("segments are archived", lambda: len(list(Path("shop-archive/eu").glob("*/*/*"))) > 1, PATIENCE)
+    eventually("segments are archived", lambda: len(list(Path("shop-archive/eu").glob("*/*/*/parts-*/*"))) > 0, PATIENCE)
     print("| lost | all nodes serve after | appends in `eu` paused | acknowledged so far | lost | doubled |")
     held = stored("eu-3")
     gone: set[str] = set()

@@ -2,12 +2,14 @@
 """Tests scheduled backups and the archive against SeaweedFS, also while it is absent, hangs or is slow.
 
 Needs target/release/anabranch, or another one in $ANABRANCH. Installs SeaweedFS under target/tools with micromamba.
+With `--bench`, it runs `anabranch-bench growth archive` against that server instead, and passes further arguments on.
 Everything listens on loopback, and no credentials of the environment are used.
 """
 
 import contextlib
 import json
 import os
+import random
 import re
 import shutil
 import socket
@@ -64,7 +66,7 @@ class Link(socketserver.BaseRequestHandler):
                         Link.fetched += (data.split()[1],)
                 elif Link.mode == "slow" and self.is_fetch:
                     # An object takes longer than the 10 s for which a node waits without progress.
-                    time.sleep(len(data) / 6000)
+                    time.sleep(len(data) / 1000)
                 sink.sendall(data)
         with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)
@@ -87,6 +89,10 @@ def listed(folder: str) -> list[str]:
     return sorted(f"{folder}/{Path(entry['FullPath']).name}" for entry in entries)
 
 
+def parts() -> list[str]:
+    return listed(listed("archive/eu")[0] + "/shard-0/0/parts-000000")
+
+
 def metric(name: str) -> float:
     return float(re.findall(rf"^anabranch_{name}{{.*}} (.+)$", http(f"{CONSOLE}/metrics").decode(), re.MULTILINE)[0])
 
@@ -98,11 +104,12 @@ def await_backup() -> None:
 
 
 @contextlib.contextmanager
-def seaweed(folder: Path) -> Iterator[None]:
+def seaweed(folder: Path, volume_mib: int = 16) -> Iterator[None]:
     user = {"name": "test", "credentials": [{"accessKey": "test", "secretKey": SECRET}], "actions": ["Read", "Write", "List"]}
-    (folder / "s3.json").write_text(json.dumps({"identities": [user]}))
+    anyone = {"name": "anonymous", "actions": ["List"]}
+    (folder / "s3.json").write_text(json.dumps({"identities": [user, anyone]}))
     flags = ["-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-s3", "-s3.config=s3.json"]
-    flags += ["-master.volumeSizeLimitMB=16", "-volume.max=30", "-volume.minFreeSpace=0", "-master.peers=none", "-s3.port.iceberg=0"]
+    flags += [f"-master.volumeSizeLimitMB={volume_mib}", "-volume.max=30", "-volume.minFreeSpace=0", "-master.peers=none", "-s3.port.iceberg=0"]
     for name, port in PORTS.items():
         flags += [f"-{name}.port={port}", f"-{name}.port.grpc={port + 1}"]
 
@@ -126,7 +133,8 @@ def await_problem(eu: Regions, words: str) -> None:
 
 
 def payload(stream: int) -> str:
-    return json.dumps(str(stream) * 70_000)
+    """Fills a segment, and compresses to 12 KB."""
+    return json.dumps(random.Random(stream).randbytes(12_000).hex().ljust(70_000, "0"))
 
 
 def holds(eu: Regions, stream: int) -> bool:
@@ -156,7 +164,7 @@ def hanging(eu: Regions) -> None:
 
 
 def lost_object(eu: Regions) -> None:
-    name = listed(listed("archive/eu")[0] + "/shard-0")[0]
+    name = parts()[0]
     whole = http(f"{BUCKET}/{name}")
     http(f"{BUCKET}/{name}", "DELETE")
     await_problem(eu, "it is missing")
@@ -187,8 +195,7 @@ def scrubbed(eu: Regions) -> None:
     eu.start("eu")
     started = time.monotonic()
     eventually("a scrub ends", lambda: metric("scrub_age_seconds") < time.monotonic() - started - 1, pause=0.3)
-    objects = listed(listed("archive/eu")[0] + "/shard-0")
-    assert {f"/events/{name}".encode() for name in objects} <= set(Link.fetched), Link.fetched
+    assert {f"/events/{name}".encode() for name in parts()} <= set(Link.fetched), Link.fetched
 
 
 def slow(eu: Regions) -> None:
@@ -199,7 +206,8 @@ def slow(eu: Regions) -> None:
     with ThreadPoolExecutor(4) as readers:
         list(readers.map(lambda _: eventually("the old event is read", lambda: holds(eu, 0)), range(4)))
     Link.mode = "up"
-    assert Link.fetched.count(min(Link.fetched)) == 1, Link.fetched
+    fetched = [name for name in Link.fetched if b"/parts-" in name]
+    assert 0 < len(fetched) == len(set(fetched)), fetched
 
 
 def restored_and_pruned(eu: Regions) -> None:
@@ -237,9 +245,14 @@ def main() -> None:
     for name in list(os.environ):
         if name.startswith("AWS_") or name.lower().endswith("_proxy"):
             del os.environ[name]
+    os.environ.update(AWS_ACCESS_KEY_ID="test", AWS_SECRET_ACCESS_KEY=SECRET, AWS_REGION="us-east-1")
+    os.environ.update(AWS_ENDPOINT=f"http://127.0.0.1:{PROXY}", AWS_ALLOW_HTTP="true")
+    if sys.argv[1:2] == ["--bench"]:
+        with tempfile.TemporaryDirectory() as folder, seaweed(Path(folder), volume_mib=256):
+            # The benchmark's own proxy listens at the last of its 300 ports.
+            ports = ["--s3-port", str(PORTS["s3"]), "--port", str(PROXY - 299)]
+            sys.exit(subprocess.call([TOOLS.parents[1] / "release/anabranch-bench", "growth", "archive", *ports, *sys.argv[2:]]))
     with tempfile.TemporaryDirectory() as folder, seaweed(Path(folder)), Proxy(("127.0.0.1", PROXY), Link) as proxy:
-        os.environ.update(AWS_ACCESS_KEY_ID="test", AWS_SECRET_ACCESS_KEY=SECRET, AWS_REGION="us-east-1")
-        os.environ.update(AWS_ENDPOINT=f"http://127.0.0.1:{PROXY}", AWS_ALLOW_HTTP="true")
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         with Regions("s3", NODE, "console", {"eu": 1}, SETTINGS, folder=f"{folder}/nodes") as eu:
             for check in (absent, hanging, lost_object, wrong_secret, scrubbed, slow, restored_and_pruned):

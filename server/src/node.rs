@@ -60,7 +60,7 @@ use crate::keys::at_rest::AtRest;
 use crate::kurrentdb::{KurrentDb, Port};
 use crate::raft::{self, Identity, RaftService};
 use crate::regions;
-use crate::shard::{Shard, ShardConfig, ShardParts, Siblings};
+use crate::shard::{ArchiveTimes, Shard, ShardConfig, ShardParts, Siblings};
 use crate::telemetry::{ReadingParts, Readings};
 use crate::traces::Traces;
 use crate::views::states::SharedStates;
@@ -612,7 +612,10 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         drift_max: config.drift_max,
         remembered: config.remembered,
         memory: config.memory_of_a_shard(),
-        archive_after: config.archive.as_ref().map(|archive| archive.after.0),
+        archive: config.archive.as_ref().map(|archive| ArchiveTimes {
+            after: archive.after.0,
+            grace: config.log.purge_after.0,
+        }),
         compact_every: config.log.compact_every.0,
         scrub_every: config.log.scrub_every.0,
         purge_after: config.log.purge.then_some(config.log.purge_after.0),

@@ -51,9 +51,15 @@ mod tests {
     fn every_bug_has_a_seed_or_another_check() {
         let listed = super::listed().unwrap();
         let unseen = [Bug::VoteNotSynced, Bug::UnsyncedTailBelieved, Bug::AppendStreamEndAwaited];
-        let others =
-            [Bug::OF_MEMBERS, Bug::OF_GROUPS, Bug::OF_UPGRADES, Bug::OF_DISASTERS, &unseen]
-                .concat();
+        let others = [
+            Bug::OF_MEMBERS,
+            Bug::OF_GROUPS,
+            Bug::OF_UPGRADES,
+            Bug::OF_DISASTERS,
+            Bug::OF_ARCHIVE,
+            &unseen,
+        ]
+        .concat();
         for bug in Bug::ALL {
             assert_ne!(listed.contains_key(bug.name()), others.contains(bug), "{bug:?}");
         }

@@ -85,8 +85,7 @@ const NEEDS: [(Feature, Feature); 3] =
     [(Purging, SmallCaches), (Forgetting, Deletion), (DefaultHome, Conditions)];
 
 /// Features that the product does not offer together.
-const REFUSED: [(Feature, &[Feature]); 2] =
-    [(Shards, &[Kafka, KurrentDb, Forgetting, Purging]), (Archive, &[Purging])];
+const REFUSED: [(Feature, &[Feature]); 1] = [(Shards, &[Kafka, KurrentDb, Forgetting, Purging])];
 
 impl Feature {
     /// Returns all features.

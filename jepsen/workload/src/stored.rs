@@ -15,7 +15,7 @@ const PAGE: usize = 512;
 /// # Errors
 /// The log is damaged, purged, or shorter.
 pub fn read(store: &Store, deleted: &Deleted, end: u64) -> anyhow::Result<Vec<Stored>> {
-    ensure!(store.snapshot().is_none(), "the log is purged");
+    ensure!(store.purged().is_empty(), "the log is purged");
     let mut log = Vec::new();
     while (log.len() as u64) < end {
         let from = log.len() as u64;

@@ -46,6 +46,14 @@ bugs! {
     PurgeDropsLiveEvents = "purge-drops-live-events",
     /// A node switches to a snapshot that is not durable yet (law of purging).
     SnapshotNotSynced = "snapshot-not-synced",
+    /// A manifest in the archive takes the place of another node's with the same number (law of the archive).
+    ManifestOverwritten = "manifest-overwritten",
+    /// Objects that were uploaded for a later manifest are deleted as unused (law of the archive).
+    LaterUploadDeleted = "later-upload-deleted",
+    /// A replaced object is deleted although a node still reads it (law of the archive).
+    SlowNodeIgnored = "slow-node-ignored",
+    /// A replaced object is deleted although a copy of the region still reads it (law of the archive).
+    ForkIgnored = "fork-ignored",
     /// Kafka's offsets do not count purged events (law of purging).
     GapTallyIgnored = "gap-tally-ignored",
     /// A backup that has fallen behind a purge stays as it is, and counts as up to date (law of backups).
@@ -377,6 +385,14 @@ impl Bug {
         Self::SettlesDuringHandOver,
         Self::AnyRegionSettles,
         Self::SettledOnItsWayMissed,
+    ];
+
+    /// Bugs about deleting objects. The random model of the crate `anabranch-log` finds them: it also clones regions.
+    pub const OF_ARCHIVE: &[Self] = &[
+        Self::ManifestOverwritten,
+        Self::LaterUploadDeleted,
+        Self::SlowNodeIgnored,
+        Self::ForkIgnored,
     ];
 
     /// Bugs about upgrades. The simulation's test `upgrades` finds them.

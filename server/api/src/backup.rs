@@ -1,10 +1,10 @@
 //! The service that gives out the log for backups. The log holds everything, so only the Raft port serves it.
 
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_log::{ReadError, Record, RecordKind};
+use anabranch_log::archive::ManifestId;
+use anabranch_log::{Record, RecordKind};
 use anabranch_proto::internal::backup_server::Backup;
 use anabranch_proto::internal::entry::Kind;
 use anabranch_proto::internal::{
@@ -43,12 +43,18 @@ impl Backup for Operator {
         let held = if shard.raft().is_in_touch() { last } else { shard.last_index() };
         let life =
             shard.state().region(|region| region.origin().map_or(0, |own| own.incarnation.0));
+        let store = shard.state().store();
+        let manifest = store.manifest_id();
+        let folder = manifest.as_ref().map(ManifestId::folder).unwrap_or_default();
         Ok(Response::new(BeginResponse {
             cluster: identity.cluster().to_owned(),
             region: identity.region().to_string(),
             end: last + 1,
             unconfirmed: held.saturating_sub(last),
-            has_archive: shard.state().store().has_archive(),
+            has_archive: store.has_archive(),
+            manifest_folder: shard.archives().then_some(folder),
+            manifest: manifest.map_or(0, |id| id.number),
+            has_pointers: store.has_pointers(),
             purged: shard.first_index() - 1,
             incarnation: life.to_be_bytes().to_vec().into(),
         }))
@@ -92,11 +98,7 @@ impl Backup for Operator {
         let (next, outcome) = verified.unwrap_or((0, Ok(())));
         let problem = match &outcome {
             Ok(()) => String::new(),
-            Err(error @ ReadError::Archive { source, .. })
-                if source.kind() == ErrorKind::InvalidData =>
-            {
-                error.to_string()
-            }
+            Err(error) if error.is_lost_object() => error.to_string(),
             Err(error) => return Err(unavailable(error)),
         };
         Ok(Response::new(VerifyArchivedResponse { next, problem }))

@@ -176,9 +176,10 @@ impl Api {
             ),
         });
         let keyless = keyless(shard.state());
-        let archive = shard.state().archive_problem().map(|why| {
-            format!("node {node} moves no segments to the archive: {why} (docs/manage-data/tiered-storage.md)")
-        });
+        let archive = shard
+            .state()
+            .archive_problem()
+            .map(|why| format!("node {node} {why} (docs/manage-data/tiered-storage.md)"));
         let copies = shard.state().copies_problem();
         let certificate = self.gateway.certificate_problem();
         let cut_off = self.gateway.why_no_users();

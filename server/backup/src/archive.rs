@@ -1,12 +1,15 @@
 //! A [`Place`] as the archive of a log.
 
+use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use anabranch_log::archive::Archive;
 use bytes::Bytes;
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
 
 use crate::place::{BRIEF_PATIENCE, readable};
 use crate::{Error, Place};
@@ -14,7 +17,18 @@ use crate::{Error, Place};
 /// Time after a failure in which calls fail at once. Waiting readers would take the turns of all others.
 const REST: Duration = Duration::from_secs(2);
 /// Largest object that is written or read.
-const OBJECT_BYTES_MAX: u64 = 128 * 1024 * 1024;
+const OBJECT_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// Most downloads that are begun and not read yet.
+const EXPECTED_MAX: usize = 5;
+
+/// A download that was begun for a later read.
+#[derive(Debug)]
+struct Expected {
+    name: String,
+    range: Range<u64>,
+    download: JoinHandle<Result<Option<Bytes>, Error>>,
+}
 
 /// An object store with a thread of its own, so that any thread can wait for it.
 #[derive(Debug)]
@@ -25,6 +39,8 @@ pub struct RealArchive {
     runtime: Option<Runtime>,
     /// Last failure, with the time at which one call may try again.
     failed: Mutex<Option<(String, Instant)>>,
+    /// Oldest first.
+    expected: Mutex<VecDeque<Expected>>,
 }
 
 impl RealArchive {
@@ -45,6 +61,7 @@ impl RealArchive {
             remote,
             runtime: Some(runtime),
             failed: Mutex::default(),
+            expected: Mutex::default(),
         })
     }
 
@@ -103,8 +120,42 @@ impl Archive for RealArchive {
             }
         })
     }
-    fn has(&self, name: &str) -> io::Result<bool> {
-        self.call(name, |place, name| async move { place.has(&name).await })
+    fn read(&self, name: &str, range: Range<u64>) -> io::Result<Option<Bytes>> {
+        let mut expected = self.expected.lock().expect("nothing panics under this lock");
+        let nth = expected.iter().position(|it| it.name == name && it.range == range);
+        let begun = nth.and_then(|nth| expected.remove(nth));
+        drop(expected);
+        self.call(name, |place, name| async move {
+            // A failure may be from long ago.
+            if let Some(begun) = begun
+                && let Ok(Ok(Some(bytes))) = begun.download.await
+            {
+                return Ok(Some(bytes));
+            }
+            place.get_range(&name, range).await
+        })
+    }
+    fn expect(&self, name: &str, range: Range<u64>) {
+        let Some((place, runtime)) = self.remote.clone().zip(self.runtime.as_ref()) else { return };
+        let mut expected = self.expected.lock().expect("nothing panics under this lock");
+        if expected.iter().any(|it| it.name == name) {
+            return;
+        }
+        if expected.len() == EXPECTED_MAX {
+            expected.pop_front().into_iter().for_each(|oldest| oldest.download.abort());
+        }
+        let (file, bytes) = (name.to_owned(), range.clone());
+        let download = runtime.spawn(async move { place.get_range(&file, bytes).await });
+        expected.push_back(Expected { name: name.to_owned(), range, download });
+    }
+    fn size(&self, name: &str) -> io::Result<Option<u64>> {
+        self.call(name, |place, name| async move { Ok(place.head(&name).await?.map(|it| it.size)) })
+    }
+    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        self.call(folder, |place, folder| async move { place.child(&folder).files().await })
+    }
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.call(name, |place, name| async move { place.remove(&name).await })
     }
     fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
         let bytes = readable(name, bytes, OBJECT_BYTES_MAX).map_err(io::Error::other)?;

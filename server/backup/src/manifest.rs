@@ -98,6 +98,13 @@ impl Manifest {
         self.chunks.last().map_or(1, |chunk| chunk.entries.end)
     }
 
+    /// Returns the first entry that a log must keep to continue the backup. Without a snapshot, only a shared command
+    /// proves that it is the same log.
+    pub fn first_needed(&self) -> u64 {
+        let [life, events, _] = self.anchors;
+        if self.snapshot.is_some() { self.end() } else { life.index.max(events.index) }
+    }
+
     /// Returns the chunks from the one at `first` on: those of the snapshot, and those with entries.
     pub fn parts(&self, first: usize) -> (&[Chunk], &[Chunk]) {
         let of_snapshot = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.chunks);

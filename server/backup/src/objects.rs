@@ -1,17 +1,21 @@
 //! Single files of a [`Place`]. A store may be slow, but one that stops making progress is given up.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{GetResult, ObjectMeta, ObjectStoreExt, PutMode, UpdateVersion};
+use object_store::{GetOptions, GetResult, ObjectMeta, ObjectStoreExt, PutMode, UpdateVersion};
 use tokio::time::timeout;
 
 use crate::{Error, Place};
 
 /// Slowest upload that is waited for. The client does not show the progress of one.
 const UPLOAD_BYTES_A_SECOND: u64 = 64 * 1024;
+
+/// Longest wait for the size of a file, after a read has failed.
+const SIZE_WITHIN: Duration = Duration::from_secs(1);
 
 const PROBE: Bytes = Bytes::from_static(b"written by anabranch serve --check\n");
 
@@ -59,11 +63,29 @@ impl Place {
         }
     }
 
+    /// Reads a range of a file, if the file exists. The result is shorter if the file ends early.
+    pub(crate) async fn get_range(
+        &self,
+        file: &str,
+        range: Range<u64>,
+    ) -> Result<Option<Bytes>, Error> {
+        let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
+        match self.wait(0, self.store.get_opts(&self.path(file), options)).await? {
+            Ok(found) => self.download(found).await.map(Some),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            // A range beyond the end has no error of its own.
+            Err(error) => match timeout(SIZE_WITHIN, self.head(file)).await {
+                Ok(Ok(Some(file))) if file.size <= range.start => Ok(Some(Bytes::new())),
+                _ => Err(error.into()),
+            },
+        }
+    }
+
     async fn download(&self, found: GetResult) -> Result<Bytes, Error> {
         if self.folder.is_some() {
             return Ok(found.bytes().await?);
         }
-        let mut bytes = Vec::with_capacity(found.meta.size as usize);
+        let mut bytes = Vec::with_capacity((found.range.end - found.range.start) as usize);
         let mut parts = found.into_stream();
         while let Some(part) = self.wait(0, parts.try_next()).await?? {
             bytes.extend_from_slice(&part);
@@ -73,12 +95,14 @@ impl Place {
 
     /// Returns the version of a file, if it exists.
     pub async fn version(&self, file: &str) -> Result<Option<Version>, Error> {
+        let found = self.head(file).await?;
+        Ok(found.map(|ObjectMeta { e_tag, version, .. }| Version(UpdateVersion { e_tag, version })))
+    }
+
+    pub(crate) async fn head(&self, file: &str) -> Result<Option<ObjectMeta>, Error> {
         match self.wait(0, self.store.head(&self.path(file))).await? {
-            Ok(ObjectMeta { e_tag, version, .. }) => {
-                Ok(Some(Version(UpdateVersion { e_tag, version })))
-            }
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(error.into()),
+            found => Ok(Some(found?)),
         }
     }
 

@@ -250,7 +250,7 @@ fn an_archive_creates_neither_its_folder_nor_an_object_that_it_cannot_read() {
 
     let folder = tempfile::tempdir().unwrap();
     let archive = RealArchive::open(folder.path().to_str().unwrap()).unwrap();
-    assert!(archive.create("large", vec![0; 129 << 20].into()).is_err());
+    assert!(archive.create("large", vec![0; 257 << 20].into()).is_err());
     fs::remove_dir(folder.path()).unwrap();
     assert!(archive.create("small", Bytes::new()).is_err() && !folder.path().exists());
 }

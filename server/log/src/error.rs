@@ -132,6 +132,11 @@ pub enum ReadError {
 }
 
 impl ReadError {
+    /// Returns true if the archive answers, but the object is missing, damaged or refused.
+    pub fn is_lost_object(&self) -> bool {
+        matches!(self, Self::Archive { source, .. } if source.kind() == io::ErrorKind::InvalidData)
+    }
+
     /// Returns true if the only problem is that too many files are open.
     pub fn is_out_of_files(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_out_of_files(source))

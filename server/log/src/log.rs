@@ -12,7 +12,7 @@
 //!   [compressed](crate::compressed). Derived.
 //! - `hard-state`: the vote and the commit mark.
 //! - `reserve`: bytes reserved for a full disk. Derived.
-//! - `archive-cache/`: copies of objects of the [archive](crate::archive). Derived.
+//! - `archive-cache/`: copies of ranges of the [archive](crate::archive). Derived.
 //! - `rewrite.new`: a segment that compaction or compression is writing.
 //! - `repair.new`: a segment that is to replace a damaged one.
 //! - `quarantine/`: files that Raft cut away, or that a crash left without content. Never read.
@@ -407,7 +407,7 @@ impl Log {
         &self.shared.options
     }
 
-    pub(crate) fn archive(&self) -> Option<&Cached> {
+    pub(crate) fn archive(&self) -> Option<&Arc<Cached>> {
         self.shared.archive.as_ref()
     }
 

@@ -31,7 +31,8 @@ impl<K: PartialEq, F: Clone> Recent<K, F> {
         Ok(file)
     }
 
-    fn find(&self, key: &K) -> Option<F> {
+    /// Returns the file named `key`, if it is open.
+    pub(crate) fn find(&self, key: &K) -> Option<F> {
         let mut recent = self.0.lock();
         let at = recent.iter().position(|(other, _)| other == key)?;
         let found = recent.remove(at)?;

@@ -100,7 +100,7 @@ pub(crate) fn open(
         archive: options
             .archive
             .clone()
-            .map(|archive| Cached::open(archive, Arc::clone(&disk), dir)),
+            .map(|archive| Cached::open(archive, Arc::clone(&disk), dir).into()),
         dir: dir.to_owned(),
         options,
         state: parking_lot::Mutex::new(state),

@@ -1,4 +1,4 @@
-//! Replaces the payloads of a sealed segment, compresses it, or replaces all of it by a pointer to the archive.
+//! Replaces the payloads of a sealed segment, compresses it, or writes its pointer to the archive again.
 //!
 //! The new file is written and synced under another name, and then takes the segment's name in one step. So a crash
 //! leaves the old segment or the new one. A table of offsets that belongs to the other one is noticed and rebuilt.

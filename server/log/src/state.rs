@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
     pub options: LogOptions,
-    pub archive: Option<Cached>,
+    pub archive: Option<Arc<Cached>>,
     pub state: Mutex<State>,
     /// Signals that the queue is no longer empty, or that the log is closing.
     pub work: Condvar,

@@ -33,7 +33,7 @@ fn config(shard: ShardId, shards: u16) -> ShardConfig {
         shards,
         timings: Timings::default(),
         drift_max: Duration::from_millis(500),
-        archive_after: None,
+        archive: None,
         compact_every: Duration::from_secs(600),
         purge_after: None,
         scrub_every: Duration::from_secs(3_600),

@@ -133,7 +133,7 @@ impl World {
             shards: 1,
             timings: Timings::default(),
             drift_max: Duration::from_millis(500),
-            archive_after: None,
+            archive: None,
             compact_every: Duration::from_secs(600),
             purge_after: None,
             scrub_every: Duration::from_secs(3_600),

@@ -85,7 +85,7 @@ pub(super) fn check_life(
     let key = [prefix, b"life"].concat();
     match states.get(&key)? {
         Some(known) if *known == life => Ok(()),
-        Some(_) if view.store().generation() > 0 => Err(StateError::InDoubt),
+        Some(_) if view.store().purged_in() > 0 => Err(StateError::InDoubt),
         _ => states.write(&[(key, Some(life.to_vec().into()))]),
     }
 }

@@ -24,7 +24,7 @@ impl Cluster {
             }
             let (0, Ok(objects)) = (seat.at.1, seat.storage.archive.objects()) else { continue };
             for (_, object) in objects.iter().filter(|(name, _)| name.contains(&region)) {
-                sightings.search(&region, Medium::Files, object);
+                sightings.search(&region, Medium::Files, &expand(object.to_vec()));
             }
         }
     }

@@ -364,6 +364,9 @@ impl Nemesis {
                 let Some(copies) = self.copies.remove(region) else { return };
                 cluster.journal().note("the disks are reset to the old copy");
                 self.rolled_back = Some(*region);
+                // The runbook asks for this if the disks are older than `log.purge-after`.
+                let archive = &cluster.seat(NodeAt(*region, 0)).storage.archive;
+                archive.undelete(&format!("{}/", crate::cluster::region_name(*region)));
                 for (at, copy) in cluster.region_nodes(*region).into_iter().zip(copies) {
                     cluster.power_off(at);
                     cluster.seat(at).storage.set_back(&copy);

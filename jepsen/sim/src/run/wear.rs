@@ -30,6 +30,7 @@ const PINNED: &str = "a damaged file of heads beside a snapshot";
 const DELAYED: &str = "an append that waited for another region";
 pub const PURGED: &str = "a purge";
 const REUSED: &str = "a part that has outlasted a purge";
+const ARCHIVED: &str = "a part in the archive";
 const INSTALLED: &str = "an installed snapshot";
 
 pub struct Wear {
@@ -96,6 +97,7 @@ impl Wear {
                 let heads = shard.state().head_counts();
                 let store = shard.state().store();
                 let parts = store.kept_parts().into_iter();
+                let archived = parts.clone().filter(|part| part.is_archived()).count();
                 let reused = parts.filter(|part| part.generation < store.generation()).count();
                 Some([
                     ("a block of heads read from the disk", heads.blocks_read),
@@ -106,6 +108,7 @@ impl Wear {
                     (DELAYED, shard.throttle().delayed()),
                     (PURGED, shard.state().tally().purges()),
                     (REUSED, reused as u64),
+                    (ARCHIVED, archived as u64),
                     (INSTALLED, shard.state().tally().snapshots_installed()),
                 ])
             });
@@ -113,6 +116,7 @@ impl Wear {
                 let is_possible = match what {
                     DELAYED => cluster.shape().throttle_after.is_some(),
                     PURGED | REUSED | INSTALLED => cluster.shape().reference.is_some(),
+                    ARCHIVED => cluster.shape().archives,
                     _ => true,
                 };
                 if is_possible {
@@ -127,6 +131,10 @@ impl Wear {
     pub fn reached(&self, cluster: &Cluster) -> BTreeMap<&'static str, u64> {
         let compressed = cluster.seats().map(|seat| seat.storage.compressed() as u64).sum();
         let mut reached = BTreeMap::from([("a compressed segment", compressed)]);
+        if cluster.shape().archives && cluster.shape().reference.is_some() {
+            let removed = cluster.seat(NodeAt(0, 0)).storage.archive.removed();
+            reached.insert("an object removed from the archive", removed as u64);
+        }
         for ((what, ..), count) in &self.counts {
             *reached.entry(*what).or_default() += count;
         }

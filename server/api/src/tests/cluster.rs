@@ -131,7 +131,7 @@ impl Cluster {
                 ..Timings::default()
             },
             drift_max: Duration::from_secs(10),
-            archive_after: None,
+            archive: None,
             compact_every: Duration::from_secs(600),
             purge_after: None,
             scrub_every: Duration::from_secs(3_600),

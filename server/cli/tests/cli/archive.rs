@@ -1,9 +1,12 @@
 //! Old segments in a folder that stands for an object store, with a real process.
 
+mod shared;
+
 use std::path::Path;
 use std::time::Duration;
 
 use anabranch_client::event;
+use anabranch_log::compressed::expand;
 use anabranch_server::config::{Config, Size, Span};
 
 use crate::backup::{begins_with, destroy, edit_config, renumber};
@@ -16,7 +19,9 @@ use crate::region::{Region, eventually, one_region};
 fn holds(path: &Path, text: &str) -> bool {
     match std::fs::read_dir(path) {
         Ok(files) => files.flatten().any(|file| holds(&file.path(), text)),
-        Err(_) => String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).contains(text),
+        Err(_) => {
+            String::from_utf8_lossy(&expand(std::fs::read(path).unwrap_or_default())).contains(text)
+        }
     }
 }
 
@@ -26,7 +31,7 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
     let archive = dir.path().join("archive");
     std::fs::create_dir(&archive).unwrap();
     eu.stop();
-    eu.configure("log = { segment-size = \"64KiB\", compact-every = \"100ms\" }");
+    eu.configure(r#"log = { segment-size = "64KiB", compact-every = "100ms", purge = false, purge-after = "0s" }"#);
     eu.configure(&format!("archive = {{ to = {archive:?}, after = \"0s\" }}"));
     eu.start();
     let client = client("eu", &eu);
@@ -67,6 +72,7 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
     at(&eu, &format!("backup create {}", backups[0].display()));
     client.delete("secret-1").await.unwrap();
     eventually("the deleted bytes leave the archive", || !holds(&archive, "secret!"));
+    assert!(!holds(&eu.data(), "secret!"), "nor are they in the cache");
     assert_eq!(read("public-1").await.unwrap().len(), 1_100);
 
     // The older backup still has the deleted bytes. A restore must not show them.
@@ -114,7 +120,6 @@ async fn after_a_purge_the_archive_is_checked_and_not_needed_for_a_start() {
     assert!(!at(&eu, "archive verify").contains("has 0 objects"));
     let events = at(&eu, "read --category public") + &at(&eu, "read --category middle");
 
-    // The entry after the snapshot is applied again, from the archive.
     eu.stop();
     std::fs::remove_dir_all(eu.data().join("checkpoints")).unwrap();
     eu.start();

@@ -14,8 +14,9 @@ pub fn is_in_log(region: &Region, text: &str) -> bool {
         .unwrap()
         .map(|file| file.unwrap().path());
     let mut segments = files.filter(|file| file.extension().is_some_and(|end| end == "seg"));
-    segments
-        .any(|file| String::from_utf8_lossy(&expand(std::fs::read(file).unwrap())).contains(text))
+    // A purge may remove a segment meanwhile.
+    let content = |file| expand(std::fs::read(file).unwrap_or_default());
+    segments.any(|file| String::from_utf8_lossy(&content(file)).contains(text))
 }
 
 #[tokio::test]

@@ -87,3 +87,41 @@ fn purges_keep_a_snapshot_in_format_3_until_the_upgrade_is_finalized() {
         site.done("verify --wait 50 --endpoint $EU,$US");
     }
 }
+
+#[test]
+fn an_archive_of_format_3_becomes_parts_once_the_upgrade_is_finalized() {
+    let mut site = unpack_file(&crate::release("0.3.0").join(ARCHIVE));
+    let lives = fs::read_dir(site.path("archive/us")).unwrap().flatten();
+    let folder = lives.map(|life| life.path().join("shard-0")).find(|it| it.exists()).unwrap();
+    let old = || fs::read_dir(&folder).unwrap().flatten().filter(|it| it.path().is_file()).count();
+    let before = old();
+    // The snapshot of `eu` is one log, and moves too.
+    let archive = format!("archive = {{ to = {:?}, after = '1s' }}", site.path("archive"));
+    for (name, setting) in [("us.toml", "log.purge-after = '0s'"), ("eu.toml", &archive)] {
+        let file = site.path(name);
+        fs::write(&file, format!("{}\n{setting}\n", fs::read_to_string(&file).unwrap())).unwrap();
+    }
+    start(&mut site);
+    let of_eu = site.done("export -");
+    let exported = site.done("export - --skip-withheld --endpoint $US");
+    add_garbage(&site, "k", 12_000);
+    eventually(|| match site.run("status --endpoint $US")? {
+        status if status.contains("anabranch upgrade finalize`") => Ok(()),
+        status => Err(status),
+    });
+    assert!(before > 0 && old() == before && !folder.join("0").exists());
+
+    site.done("upgrade finalize");
+    eventually(|| if old() == 0 { Ok(()) } else { Err(format!("{} objects are left", old())) });
+    eventually(|| match site.run("status --endpoint $EU")? {
+        status if status.contains("moved to the archive") => Ok(()),
+        status => Err(status),
+    });
+    for name in ["eu", "us"] {
+        site.end(name, "KILL");
+        site.start(name);
+    }
+    assert!(site.done("export -").starts_with(&of_eu));
+    assert!(site.done("export - --skip-withheld --endpoint $US").starts_with(&exported));
+    site.done("verify --wait 50 --endpoint $EU,$US");
+}

@@ -261,13 +261,6 @@ impl Checkpointer {
         self.put(resume.index, &parts);
     }
 
-    /// Writes a checkpoint, unless the last one holds this applied entry.
-    pub(super) fn cover(&self, entry: u64) {
-        if self.entry.load(Ordering::Relaxed) < entry {
-            self.write_now();
-        }
-    }
-
     fn put(&self, at: u64, parts: &[Bytes]) {
         self.put_missing(at);
         self.put_terms(at);

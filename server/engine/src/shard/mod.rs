@@ -62,7 +62,7 @@ pub use forks::{COMPARE_HEADS, Fork, Heads};
 pub(crate) use founders::{ask_founders, founders_as_answer};
 pub use machine::{saved_state, withheld_on_disk};
 pub use memory::ShardMemory;
-pub use open::{OpenError, ShardConfig, ShardParts};
+pub use open::{ArchiveTimes, OpenError, ShardConfig, ShardParts};
 pub use payloads::{Incomplete, named_categories};
 pub(crate) use payloads::{caution, was_holder};
 pub use recall::LAST_RECEIVED;
@@ -164,7 +164,11 @@ impl Shard {
 
     /// Returns the size of the records that have moved to the archive.
     pub fn archived_bytes(&self) -> u64 {
-        self.inner.log.sizes().archived
+        self.inner.log.sizes().archived + self.state().store().archived_bytes()
+    }
+    /// Returns true if this node has an archive in its configuration.
+    pub fn archives(&self) -> bool {
+        self.inner.machine.config.archive.is_some()
     }
     /// Returns the bytes of deleted events that compaction has found, and has yet to free.
     pub fn deleted_bytes(&self) -> u64 {

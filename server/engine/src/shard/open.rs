@@ -34,7 +34,7 @@ use super::machine::{Checkpointer, RegionMachine};
 use super::siblings::Siblings;
 use super::state::ShardState;
 use super::trusted_clock::TrustedClock;
-use super::upkeep::{Fellows, Purging, Upkeep};
+use super::upkeep::{Purging, Upkeep};
 use super::wishes::Wishes;
 use super::{BackupCheck, Inner, Shard, absent, order, room};
 use repair::{repair_for_raft, repaired_log, repaired_state};
@@ -74,14 +74,23 @@ pub struct ShardConfig {
     pub compact_every: Duration,
     /// Time from the beginning of one scrub to that of the next.
     pub scrub_every: Duration,
-    /// Age at which segments move to the archive, if the log has one.
-    pub archive_after: Option<Duration>,
+    /// Times for the archive, if the log has one.
+    pub archive: Option<ArchiveTimes>,
     /// Age from which entries may be purged; `None` if they never are.
     pub purge_after: Option<Duration>,
     /// Sizes of caches and queues.
     pub memory: super::ShardMemory,
     /// Settings of the log.
     pub log: LogOptions,
+}
+
+/// Times for the archive of a shard.
+#[derive(Debug, Clone, Copy)]
+pub struct ArchiveTimes {
+    /// Age at which segments move there.
+    pub after: Duration,
+    /// Time for which replaced objects stay. Up to that age, entries also stay for a node or a backup that lacks them.
+    pub grace: Duration,
 }
 
 impl ShardConfig {
@@ -313,18 +322,10 @@ impl Shard {
             state: Arc::clone(&state),
             checkpoints: parts.checkpoints,
             checkpointer: Arc::clone(&machine),
-            clock: TrustedClock { clock: Arc::clone(&parts.clock), inlet: Arc::clone(&inlet) },
             every: config.compact_every,
-            archive_after: config.archive_after,
-            fellows: Fellows {
-                raft: raft.clone(),
-                configured: config.nodes.values().map(|it| it.raft_address.clone()).collect(),
-                net: parts.net,
-                tls: parts.tls,
-            },
         };
-        let purging =
-            Purging::new(&machine, &raft, &conflicts, upkeep.clock.clone(), stop.subscribe());
+        let clock = TrustedClock { clock: Arc::clone(&parts.clock), inlet: Arc::clone(&inlet) };
+        let purging = Purging::new(&machine, &raft, &conflicts, clock, stop.subscribe());
         tasks.spawn(upkeep.run(purging, stop.subscribe()));
         let tasks = Mutex::new(tasks);
         let inner = Inner {

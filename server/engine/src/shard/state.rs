@@ -34,6 +34,8 @@ pub struct BackupStatus {
     pub started_ms: Option<u64>,
     /// Time up to which the newest backup reaches.
     pub until_ms: Option<u64>,
+    /// First entry of this shard that the next run needs; 0 until that is known.
+    pub first_needed: u64,
     /// Reason why the last run has failed.
     pub problem: Option<String>,
 }
@@ -232,7 +234,7 @@ impl ShardState {
         let deleted = self.region(|region| region.retention().deleted().clone());
         Some(self.missing_payloads().as_ref()?.incomplete(&deleted))
     }
-    /// Returns the reason why no segment can move to the archive, if there is one.
+    /// Returns what this node cannot do with the archive, and why.
     pub fn archive_problem(&self) -> Option<String> {
         self.archive_problem.lock().clone()
     }

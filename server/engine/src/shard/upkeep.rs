@@ -1,4 +1,4 @@
-//! Upkeep of this node's log, in rounds: the index, compaction, the archive or purging, and compression.
+//! Upkeep of this node's log, in rounds: the index, compaction, purging and the archive, and compression.
 
 mod compression;
 mod fellows;
@@ -15,18 +15,16 @@ use anabranch_core::planted::{self, Bug};
 use anabranch_core::retention::Deleted;
 use anabranch_core::{Context, ShardId};
 use anabranch_log::derived::Checkpoints;
-use anabranch_log::store::{Compactor, Moved, Mover, RewriteError};
+use anabranch_log::store::{Compactor, RewriteError};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::ShardState;
 use super::machine::Checkpointer;
 use super::rest::Rest;
-use super::trusted_clock::TrustedClock;
 use compression::Compression;
-pub(super) use fellows::Fellows;
-use fellows::{Folder, IfEmpty};
 pub(super) use purge::Purging;
+use purge::Waste;
 
 /// Longest time for which compaction keeps its core from other threads. Left to itself, the system lets an append
 /// wait for a whole step, which doubles the p99.
@@ -72,10 +70,7 @@ pub(super) struct Upkeep {
     pub(super) state: Arc<ShardState>,
     pub(super) checkpoints: Arc<dyn Checkpoints>,
     pub(super) checkpointer: Arc<Checkpointer>,
-    pub(super) clock: TrustedClock,
     pub(super) every: Duration,
-    pub(super) archive_after: Option<Duration>,
-    pub(super) fellows: Fellows,
 }
 
 /// Part of a round that takes the next step.
@@ -84,7 +79,6 @@ enum Phase {
     Index { steps: u32 },
     Search,
     Compact,
-    Archive,
     Purge,
     Compress,
 }
@@ -92,10 +86,7 @@ enum Phase {
 struct Rounds {
     of: Upkeep,
     compactor: Compactor,
-    mover: Mover,
     compression: Compression,
-    if_empty: IfEmpty,
-    folder: Folder,
     /// Deletions that wait until the events before them are final. Before that, they could be lost with this region,
     /// after it has sent stubs to the others.
     waiting: Option<(Deleted, Context)>,
@@ -112,16 +103,9 @@ impl Upkeep {
         let mut pause = self.every;
         let now = Instant::now();
         let mut rest = Rest::new(now, self.state.tally().applied_bytes());
+        let mut is_archive_behind = false;
         let mut rounds = blocking(move || self.resume(now)).await;
         while timeout(pause, stop.wait_for(|stop| *stop)).await.is_err() {
-            let moves_next = rounds.phase == Phase::Archive && rounds.of.archive_after.is_some();
-            if moves_next && !rounds.of.state.store().has_archive() {
-                rounds.if_empty = rounds.of.fellows.decide().await;
-            }
-            // An empty node does not know yet that it has to catch up.
-            if moves_next && rounds.of.state.region(|region| region.origin().is_some()) {
-                rounds.folder = rounds.of.fellows.folder(rounds.folder).await;
-            }
             let (back, result, work) = step(rounds, Rounds::step).await;
             rounds = back;
             pause = rest.after(work, Instant::now(), rounds.of.state.tally().applied_bytes());
@@ -129,18 +113,21 @@ impl Upkeep {
                 let error = format!("{:#}", anyhow::Error::from(error));
                 tracing::warn!(
                     error,
-                    "a segment could not be indexed, compacted, archived or compressed; it stays as it is until the next round"
+                    "a segment could not be indexed, compacted or compressed; it stays as it is until the next round"
                 );
             }
             if rounds.phase == Phase::Purge {
                 if let Some(purging) = &mut purging {
-                    purging.turn().await;
+                    let compactor = &rounds.compactor;
+                    let waste =
+                        Waste { deleted: compactor.deleted().clone(), parts: compactor.wasteful() };
+                    is_archive_behind = purging.turn(waste).await;
                 }
             } else if rounds.phase == Phase::Compress {
                 pause = pause.min(rounds.compression.pause_max(&rest, work));
                 if rounds.compression.try_end(Instant::now()) {
                     rounds.phase = Phase::Index { steps: 0 };
-                    if !rounds.compression.is_behind() {
+                    if !rounds.compression.is_behind() && !is_archive_behind {
                         pause = rounds.of.every;
                     }
                 }
@@ -157,10 +144,7 @@ impl Upkeep {
         let compactor = saved.unwrap_or_else(|| Compactor::new(store()));
         Rounds {
             compactor,
-            mover: Mover::new(store()),
             compression: Compression::new(store().compressor(), now),
-            if_empty: IfEmpty::Wait,
-            folder: Folder::Unknown,
             waiting: None,
             phase: Phase::Index { steps: 0 },
             saved: None,
@@ -179,7 +163,6 @@ impl Rounds {
         if std::mem::replace(&mut self.replacements, replacements) != replacements {
             // A snapshot's table of deletions need not continue the one before. A repair may bring deleted payloads back.
             self.compactor = Compactor::new(self.of.state.store().clone());
-            self.mover = Mover::new(self.of.state.store().clone());
             self.waiting = None;
             self.saved = None;
         }
@@ -188,14 +171,14 @@ impl Rounds {
             Phase::Index { steps } => return self.tend_index(steps + 1),
             Phase::Search => self.begin(),
             Phase::Compact => self.compactor.step(&giving_way()),
-            Phase::Archive => return self.move_on(),
             Phase::Purge => {
+                self.save();
                 self.begin_compression();
                 return Ok(());
             }
             Phase::Compress => return self.compression.step(&giving_way()),
         };
-        self.phase = if self.compactor.is_done() { Phase::Archive } else { Phase::Compact };
+        self.phase = if self.compactor.is_done() { Phase::Purge } else { Phase::Compact };
         outcome
     }
 
@@ -217,28 +200,6 @@ impl Rounds {
         self.phase = Phase::Compress;
     }
 
-    fn move_on(&mut self) -> Result<(), RewriteError> {
-        let moved = self.archive();
-        let causes = |error: &RewriteError| {
-            anyhow::Chain::new(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
-        };
-        self.of.state.set_archive_problem(moved.as_ref().err().map(causes));
-        match moved {
-            Ok(Moved::Part) => {}
-            Ok(Moved::Segment(entries)) => {
-                self.compactor.moved(entries.start);
-                // After a crash, the entries since the last checkpoint are applied again. That must not need the archive.
-                self.of.checkpointer.cover(entries.end);
-            }
-            ended => {
-                self.save();
-                self.phase = Phase::Purge;
-                ended?;
-            }
-        }
-        Ok(())
-    }
-
     fn begin(&mut self) -> Result<(), RewriteError> {
         let state = &self.of.state;
         let now = state
@@ -254,32 +215,6 @@ impl Rounds {
         newest
             .filter(|(deleted, _)| !deleted.frees_nothing())
             .map_or(Ok(()), |(deleted, _)| self.compactor.begin(deleted))
-    }
-
-    fn archive(&mut self) -> Result<Moved, RewriteError> {
-        let (life, deleted) = self
-            .of
-            .state
-            .region(|region| (region.origin().cloned(), region.retention().deleted().clone()));
-        let Some((mut life, after)) = life.zip(self.of.archive_after) else {
-            return Ok(Moved::Nothing);
-        };
-        if self.mover.would_begin(&life)? {
-            match self.if_empty {
-                IfEmpty::Begin => tracing::info!(
-                    "no node of this region has used an archive, so a new one begins"
-                ),
-                IfEmpty::Wait => return Ok(Moved::Nothing),
-                IfEmpty::Refuse(node) => return Err(RewriteError::Unmarked { node }),
-            }
-        }
-        match self.folder {
-            Folder::Applied => {}
-            Folder::OfLeader(present) => life.incarnation = present,
-            Folder::Unknown => return Ok(Moved::Nothing),
-        }
-        let Some(now_ms) = self.of.clock.unix_ms() else { return Ok(Moved::Nothing) };
-        self.mover.step(now_ms.saturating_sub(after.as_millis() as u64), &life, &deleted)
     }
 
     fn save(&mut self) {

@@ -1,8 +1,8 @@
-//! Objects that were read lately: a few in memory, and more in a folder. A start empties the folder.
+//! Reads objects through caches, and remembers those that are lost.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -10,30 +10,34 @@ use parking_lot::Mutex;
 
 use super::marker::Marker;
 use super::object::Object;
+use super::pages::{PAGE, Pages};
+use super::part::{PartObject, damaged, file_of, missing};
 use super::{Archive, ArchiveOptions};
 use crate::cache::ClockCache;
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
 use crate::record::Record;
 
 const FOLDER: &str = "archive-cache";
-/// Bytes of objects that stay in memory.
-const MEMORY_BYTES: usize = if cfg!(test) { 1 } else { 32 * 1024 * 1024 };
+/// Bytes of pages that stay in memory. Objects of format 3 get as many.
+const MEMORY_BYTES: usize = if cfg!(test) { 1 } else { 16 * 1024 * 1024 };
 
-/// An archive with its cache. Within one log, the first entry of an object identifies it.
+/// Most bytes that a scan downloads when it enters a part, and that it announces of the next parts together.
+const SCAN_BYTES: u64 = 768 * PAGE;
+/// Most parts that it announces.
+const SCAN_PARTS: usize = 4;
+
+/// An archive with its caches.
 pub(crate) struct Cached {
     pub store: Arc<dyn Archive>,
     pub marker: Marker,
-    disk: Arc<dyn Disk>,
-    dir: PathBuf,
-    bytes_max: u64,
+    pages: Pages,
+    /// Objects of format 3, by their first entry.
     decoded: ClockCache<u64, Arc<Vec<Record>>>,
-    /// Files with their sizes. The one that was used last is at the back.
-    files: Mutex<VecDeque<(u64, u64)>>,
-    /// Locks of the objects that are being loaded. Further readers wait for the first one.
+    /// Locks of the objects that are being downloaded, by their hash. Further readers wait for the first one.
     loading: Mutex<BTreeMap<u64, Weak<Mutex<()>>>>,
-    /// Objects that were missing, damaged or refused at their last fetch, each with the error.
-    pub lost: Mutex<BTreeMap<u64, (Object, String)>>,
+    /// Errors of the objects that were missing, damaged or refused, by their first entry in the store.
+    pub lost: Mutex<BTreeMap<u64, String>>,
 }
 
 impl Cached {
@@ -42,49 +46,121 @@ impl Cached {
         disk: Arc<dyn Disk>,
         log: &Path,
     ) -> Self {
-        let dir = log.join(FOLDER);
-        for name in disk.list(&dir).unwrap_or_default() {
-            // A file that stays is never read.
-            let _ = disk.remove(&dir.join(name));
-        }
         Self {
             store,
             marker: Marker::new(Arc::clone(&disk), log),
-            disk,
-            dir,
-            bytes_max: cache_bytes,
+            pages: Pages::open(disk, log.join(FOLDER), MEMORY_BYTES, cache_bytes),
             decoded: ClockCache::new(MEMORY_BYTES),
-            files: Mutex::default(),
             loading: Mutex::default(),
             lost: Mutex::default(),
         }
     }
 
-    /// Returns the records of an object, from the nearest place that has them whole.
+    /// Returns the first `len` bytes of an object as a file. Its reader has to check them.
+    pub fn file(self: &Arc<Self>, object: &Arc<PartObject>, len: u64) -> Arc<dyn DiskFile> {
+        let (archive, object) = (Arc::clone(self), Arc::clone(object));
+        file_of(len, move |mut offset, mut buf| {
+            let end = offset + buf.len() as u64;
+            while offset < end {
+                let bytes = archive.bytes_from(&object, len, offset, end)?;
+                let (filled, rest) = buf.split_at_mut(bytes.len().min(buf.len()));
+                filled.copy_from_slice(&bytes[..filled.len()]);
+                (offset, buf) = (offset + filled.len() as u64, rest);
+            }
+            Ok(())
+        })
+    }
+
+    /// Downloads the beginning of the first of these objects in one request, and announces the next few. Each comes with
+    /// the size of its segment.
+    pub fn begin_scan<'a>(
+        &self,
+        mut objects: impl Iterator<Item = (&'a PartObject, u64)>,
+    ) -> io::Result<()> {
+        let lacks = |object: &PartObject| !self.pages.has((object.hash, 0));
+        let Some((object, len)) = objects.next() else { return Ok(()) };
+        let mut bytes = 0;
+        for (next, len) in objects.take(SCAN_PARTS) {
+            if bytes < SCAN_BYTES / 2 && lacks(next) {
+                self.store.expect(&next.name(), 0..len.min(SCAN_BYTES));
+            }
+            bytes += len;
+        }
+        let turn = self.turn(object.hash);
+        let _turn = turn.lock();
+        if lacks(object) {
+            self.pages.keep((object.hash, 0), &object.read(&*self.store, 0..len.min(SCAN_BYTES))?);
+        }
+        Ok(())
+    }
+
+    /// Returns at least one byte from `offset` on, for a reader that wants them up to `end`.
+    fn bytes_from(
+        &self,
+        object: &PartObject,
+        len: u64,
+        offset: u64,
+        end: u64,
+    ) -> io::Result<Bytes> {
+        let page = offset / PAGE;
+        let cached =
+            || Some(self.pages.find((object.hash, page))?.slice((offset % PAGE) as usize..));
+        if let Some(bytes) = cached() {
+            return Ok(bytes);
+        }
+        let turn = self.turn(object.hash);
+        let _turn = turn.lock();
+        if let Some(bytes) = cached() {
+            return Ok(bytes);
+        }
+        let pages =
+            self.pages.to_download(object.hash, page..end.div_ceil(PAGE), len.div_ceil(PAGE));
+        let start = pages.start * PAGE;
+        let bytes = object.read(&*self.store, start..len.min(pages.end * PAGE))?;
+        self.pages.keep((object.hash, pages.start), &bytes);
+        Ok(bytes.slice((offset - start) as usize..))
+    }
+
+    /// Removes the pages of the objects whose hash `doomed` accepts.
+    pub fn forget_parts(&self, doomed: impl Fn(u64) -> bool) {
+        self.pages.forget(doomed);
+    }
+
+    /// Returns the error for a failed read of the object that begins with `entry`, and notes if that is lost.
+    pub fn failure(&self, entry: u64, object: String, source: Arc<io::Error>) -> ReadError {
+        let is_lost = source.kind() == io::ErrorKind::InvalidData;
+        let error = ReadError::Archive { object, source };
+        if is_lost {
+            self.lost.lock().insert(entry, error.to_string());
+        }
+        error
+    }
+
+    /// Returns the records of an object of format 3.
     pub fn read(&self, object: &Object) -> Result<Arc<Vec<Record>>, ReadError> {
         let key = object.entries.start;
         if let Some(records) = self.decoded.find(&key) {
             return Ok(records);
         }
-        let turn = self.turn(key);
+        let turn = self.turn(object.tag);
         let _turn = turn.lock();
         if let Some(records) = self.decoded.find(&key) {
             return Ok(records);
         }
-        let records = Arc::new(match self.read_file(key).and_then(|bytes| object.decode(&bytes)) {
-            Some(records) => records,
-            None => {
-                let (bytes, records) = self.fetch(object)?;
-                if let Err(error) = self.write_file(key, &bytes) {
-                    tracing::debug!(%error, object = object.name, "could not cache an object of the archive");
-                    self.forget(object);
-                }
-                records
-            }
-        });
+        let records = Arc::new(self.fetch(object)?);
         let bytes = records.iter().map(|record| record.stored_bytes() + size_of::<Record>()).sum();
         self.decoded.keep(key, Arc::clone(&records), bytes);
         Ok(records)
+    }
+
+    /// Does the same, past the cache.
+    pub fn fetch(&self, object: &Object) -> Result<Vec<Record>, ReadError> {
+        let fetch = || {
+            let bytes = self.store.get(&object.name)?.ok_or_else(missing)?;
+            object.decode(&bytes).ok_or_else(damaged)
+        };
+        fetch()
+            .map_err(|error| self.failure(object.entries.start, object.name.clone(), error.into()))
     }
 
     fn turn(&self, key: u64) -> Arc<Mutex<()>> {
@@ -93,68 +169,5 @@ impl Cached {
         let turn = loading.get(&key).and_then(Weak::upgrade).unwrap_or_default();
         loading.insert(key, Arc::downgrade(&turn));
         turn
-    }
-
-    /// Returns an object as the store has it now.
-    pub fn fetch(&self, object: &Object) -> Result<(Bytes, Vec<Record>), ReadError> {
-        let key = object.entries.start;
-        let lost = |why| io::Error::new(io::ErrorKind::InvalidData, why);
-        let fetch = || {
-            let bytes = self.store.get(&object.name)?.ok_or_else(|| lost("it is missing"))?;
-            let records = object.decode(&bytes).ok_or_else(|| lost("it is damaged"))?;
-            self.lost.lock().remove(&key);
-            Ok((bytes, records))
-        };
-        fetch().map_err(|source: io::Error| {
-            let is_lost = source.kind() == io::ErrorKind::InvalidData;
-            let error =
-                ReadError::Archive { object: object.name.clone(), source: Arc::new(source) };
-            if is_lost {
-                self.lost.lock().insert(key, (object.clone(), error.to_string()));
-            }
-            error
-        })
-    }
-
-    /// Removes the copies of an object.
-    pub fn forget(&self, object: &Object) {
-        let key = object.entries.start;
-        self.decoded.forget(|other| *other == key);
-        let mut files = self.files.lock();
-        files.retain(|(other, _)| *other != key);
-        // There may be no such file.
-        let _ = self.disk.remove(&self.path(key));
-    }
-
-    fn path(&self, key: u64) -> PathBuf {
-        self.dir.join(format!("{key:020}"))
-    }
-
-    fn read_file(&self, key: u64) -> Option<Bytes> {
-        let mut files = self.files.lock();
-        let at = files.iter().rposition(|(other, _)| *other == key)?;
-        let (_, len) = files.remove(at)?;
-        files.push_back((key, len));
-        drop(files);
-        let mut bytes = vec![0; len as usize];
-        self.disk.open(&self.path(key), OpenMode::Read).ok()?.read_exact_at(0, &mut bytes).ok()?;
-        Some(bytes.into())
-    }
-
-    fn write_file(&self, key: u64, bytes: &[u8]) -> io::Result<()> {
-        let Some(room) = self.bytes_max.checked_sub(bytes.len() as u64) else { return Ok(()) };
-        let mut files = self.files.lock();
-        files.retain(|(other, _)| *other != key);
-        while files.iter().map(|(_, len)| len).sum::<u64>() > room
-            && let Some((oldest, _)) = files.pop_front()
-        {
-            self.disk.remove(&self.path(oldest))?;
-        }
-        files.push_back((key, bytes.len() as u64));
-        self.disk.create_dir(&self.dir)?;
-        let file = self.disk.open(&self.path(key), OpenMode::ReadWrite)?;
-        // An encrypted file gets a new key only if it is empty.
-        file.set_len(0)?;
-        file.write_all_at(0, &[bytes])
     }
 }

@@ -1,4 +1,4 @@
-//! The marker: an object by which a log recognises its archive before any segment has moved there.
+//! The marker: an object by which a log recognises its archive before any part has moved there.
 
 use std::io;
 use std::path::{Path, PathBuf};

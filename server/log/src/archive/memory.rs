@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -13,13 +14,31 @@ use super::Archive;
 #[derive(Debug, Default)]
 pub struct MemoryArchive {
     objects: Mutex<BTreeMap<String, Bytes>>,
+    removed: Mutex<BTreeMap<String, Bytes>>,
     is_down: AtomicBool,
+    reads: AtomicU64,
 }
 
 impl MemoryArchive {
     /// Lets all calls fail, or work again.
     pub fn set_down(&self, is_down: bool) {
         self.is_down.store(is_down, Ordering::Relaxed);
+    }
+
+    /// Brings back the removed objects whose names begin with `prefix`, as the operator of a versioned bucket can.
+    pub fn undelete(&self, prefix: &str) {
+        let mut removed = self.removed.lock();
+        self.objects.lock().extend(removed.extract_if(.., |name, _| name.starts_with(prefix)));
+    }
+
+    /// Returns the number of objects that are removed.
+    pub fn removed(&self) -> usize {
+        self.removed.lock().len()
+    }
+
+    /// Returns the number of ranges that were read.
+    pub fn reads(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed)
     }
 
     /// Returns the objects by their names, unless the store is down.
@@ -36,8 +55,25 @@ impl Archive for MemoryArchive {
     fn get(&self, name: &str) -> io::Result<Option<Bytes>> {
         Ok(self.objects()?.get(name).cloned())
     }
-    fn has(&self, name: &str) -> io::Result<bool> {
-        Ok(self.objects()?.contains_key(name))
+    fn read(&self, name: &str, range: Range<u64>) -> io::Result<Option<Bytes>> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        Ok(self.get(name)?.map(|bytes| {
+            let within = |offset: u64| bytes.len().min(offset as usize);
+            bytes.slice(within(range.start)..within(range.end))
+        }))
+    }
+    fn size(&self, name: &str) -> io::Result<Option<u64>> {
+        Ok(self.get(name)?.map(|bytes| bytes.len() as u64))
+    }
+    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        let objects = self.objects()?;
+        let names = objects.keys().filter_map(|name| name.strip_prefix(folder)?.strip_prefix('/'));
+        Ok(names.filter(|name| !name.contains('/')).map(str::to_owned).collect())
+    }
+    fn remove(&self, name: &str) -> io::Result<()> {
+        let object = self.objects()?.remove_entry(name);
+        self.removed.lock().extend(object);
+        Ok(())
     }
     fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
         self.objects()?.entry(name.to_owned()).or_insert(bytes);

@@ -1,24 +1,30 @@
-//! Old records in an object store.
+//! Access to old history in an object store. [`Archiver`](crate::store::Archiver) decides what lies there.
 //!
-//! An [`object`] holds a few megabytes of committed records, in a form that belongs to no node. So the nodes of a region
-//! share one copy. The file of a segment that has moved is replaced by a small [`pointer`](mod@pointer), which lists
-//! its objects. The index stays on the disk. Readers get objects through a [`cache`].
+//! Each [`part`] of a snapshot is one object, which all nodes of a region share. Readers get its [`pages`] through a
+//! [`cache`].
 //!
-//! Source: docs/adr/0027-archive.md.
+//! In format 3, an [`object`] holds a few megabytes of records, and a [`pointer`](mod@pointer) takes the place of a
+//! segment's file. Both are only read.
+//!
+//! Source: docs/adr/0051-parts-in-the-archive.md.
 
 pub(crate) mod cache;
 pub(crate) mod marker;
 mod memory;
 pub(crate) mod object;
+mod pages;
+pub(crate) mod part;
 pub(crate) mod pointer;
 
 use std::fmt::Debug;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 pub use marker::was_used;
 pub use memory::MemoryArchive;
+pub use part::ManifestId;
 
 /// An object store. Each call waits for its answer, for a limited time. A write is whole and durable, or absent.
 ///
@@ -26,8 +32,20 @@ pub use memory::MemoryArchive;
 pub trait Archive: Debug + Send + Sync + 'static {
     /// Returns an object, if it exists.
     fn get(&self, name: &str) -> io::Result<Option<Bytes>>;
+    /// Returns some bytes of an object, if it exists. They are fewer if the object ends early.
+    fn read(&self, name: &str, range: Range<u64>) -> io::Result<Option<Bytes>>;
+    /// Announces a [`read`](Self::read) of exactly this range, so that its download can begin. Does not wait.
+    fn expect(&self, _name: &str, _range: Range<u64>) {}
+    /// Returns the size of an object, if it exists.
+    fn size(&self, name: &str) -> io::Result<Option<u64>>;
     /// Returns true if an object exists.
-    fn has(&self, name: &str) -> io::Result<bool>;
+    fn has(&self, name: &str) -> io::Result<bool> {
+        Ok(self.size(name)?.is_some())
+    }
+    /// Returns the names of the objects in a folder, without the folder and without those in its subfolders.
+    fn list(&self, folder: &str) -> io::Result<Vec<String>>;
+    /// Removes an object, if it exists.
+    fn remove(&self, name: &str) -> io::Result<()>;
     /// Writes an object, unless it exists. Of several nodes that do this at once, only one has an effect.
     fn create(&self, name: &str, bytes: Bytes) -> io::Result<()>;
     /// Writes an object, also if it exists.

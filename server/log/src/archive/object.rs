@@ -1,16 +1,15 @@
-//! Objects: a header, and the frames of consecutive records.
+//! Objects of format 3: a header, and the frames of consecutive records.
 
 use std::ops::Range;
 
-use anabranch_core::codec::{Put, Reader};
+use anabranch_core::codec::Put;
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::record::{self, Frame, Record};
 
 const MAGIC: &[u8; 8] = b"ANABOBJ\x01";
 
-/// Description of an object. Compaction changes its payloads, but none of this.
+/// Description of an object. Compaction may have changed its payloads, but none of this.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Object {
     pub name: String,
@@ -20,12 +19,6 @@ pub(crate) struct Object {
 }
 
 impl Object {
-    /// Describes a new object with these records, at least one.
-    pub fn of(name: String, records: &[Record]) -> Self {
-        let tag = records.iter().fold(0, |hash, record| xxh3_64_with_seed(&record.payload, hash));
-        Self { name, entries: records[0].index..records[0].index + records.len() as u64, tag }
-    }
-
     fn header(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         [self.entries.start, self.entries.end, self.tag]
@@ -34,6 +27,7 @@ impl Object {
         out
     }
 
+    #[cfg(test)]
     pub fn encode(&self, records: &[Record]) -> Bytes {
         let mut out = self.header();
         let seed = crc32c::crc32c(&out);
@@ -42,14 +36,6 @@ impl Object {
             record::put_record(&mut out, seed, offset, record);
         }
         out.into()
-    }
-
-    /// Reads the header of an object. Only [`decode`](Self::decode) finds out if it is damaged.
-    pub fn found(name: String, bytes: Bytes) -> Option<Self> {
-        let mut reader = Reader::new(bytes);
-        let [_magic, start, end, tag] = std::array::from_fn(|_| reader.u64("header").ok());
-        Some(Self { name, entries: start?..end?, tag: tag? })
-            .filter(|object| !object.entries.is_empty())
     }
 
     /// Returns the records, unless the bytes are damaged or belong to another object.

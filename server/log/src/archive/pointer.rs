@@ -1,4 +1,4 @@
-//! Pointers: the files that take the place of archived segments.
+//! Pointers: the files that take the place of archived segments in format 3.
 //!
 //! A pointer has the name and the header of its segment. In place of the first frame follows a mark that no frame can
 //! begin with, so earlier releases refuse the log.
@@ -6,7 +6,7 @@
 use std::io;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 
 use super::object::Object;
 use crate::disk::DiskFile;
@@ -30,6 +30,7 @@ pub(crate) struct Pointer {
 
 impl Pointer {
     /// Adds the next object, and those of its records that belong to the segment.
+    #[cfg(test)]
     pub fn push<'a>(&mut self, object: Object, records: impl Iterator<Item = &'a Record>) {
         self.objects.push(object);
         for record in records {
@@ -40,7 +41,7 @@ impl Pointer {
             {
                 let payload =
                     if record.kind == RecordKind::Command { &[][..] } else { &record.payload };
-                self.heads.push(Record { payload: Bytes::copy_from_slice(payload), ..*record });
+                self.heads.push(Record { payload: payload.to_vec().into(), ..*record });
             }
             self.end = record.index + 1;
             self.bytes += record.stored_bytes() as u64;

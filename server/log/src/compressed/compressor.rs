@@ -6,7 +6,7 @@ use crate::store::{RewriteError, Store, StoreError};
 
 /// Compression of a log or a store. It takes a segment one round after that was sealed, so the newest history stays plain.
 ///
-/// Compaction and the archive may take a step only [between segments](Self::is_between_segments).
+/// Compaction and purging may take a step only [between segments](Self::is_between_segments).
 pub struct Compressor {
     live: Sweep,
     store: Option<Store>,

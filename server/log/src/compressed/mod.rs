@@ -50,7 +50,16 @@ impl Trailer {
         if len < BLOCKS_AT + TRAILER_BYTES || read(file, HEADER_BYTES..BLOCKS_AT)? != MAGIC {
             return Ok(None);
         }
-        let at = len - TRAILER_BYTES;
+        Self::read_end(file, id, len)
+    }
+
+    /// Does the same for a file that is known to be compressed. Reads only its end.
+    pub(crate) fn read_end(
+        file: &dyn DiskFile,
+        id: SegmentId,
+        len: u64,
+    ) -> io::Result<Option<Self>> {
+        let Some(at) = len.checked_sub(TRAILER_BYTES) else { return Ok(None) };
         let trailer = checked(id.seed(), read(file, at..len)?).map(|bytes| {
             let [records, plain_bytes, rows_at] = numbers(&bytes);
             Self { records, plain_bytes, rows_at }

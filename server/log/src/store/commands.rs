@@ -72,6 +72,15 @@ impl Store {
         commands
     }
 
+    /// Returns a reader of the live commands from `start`, or else from the first one, to before `end_entry`.
+    pub(super) fn live_commands(&self, start: Option<&Boundary>, end_entry: u64) -> Commands {
+        let mut commands = Commands { kept: 0..0, ..self.commands(end_entry) };
+        if let Some(Boundary { entry, frontier, .. }) = start {
+            (commands.live.start, commands.frontier) = (*entry, frontier.clone());
+        }
+        commands
+    }
+
     /// Returns the number of [`Commands`] that exist. A purge or an install makes them fail.
     pub fn scans(&self) -> usize {
         Arc::strong_count(&self.shared.scans) - 1
@@ -93,11 +102,11 @@ impl Commands {
         if entries.start >= entries.end {
             return Ok(None);
         }
-        let parts = self.store.parts();
-        let part =
-            parts.with_entry(entries.start).filter(|_| parts.generation() == self.generation);
-        let records = part.ok_or(StoreError::Superseded)?.log.read(entries.clone(), max_bytes)?;
-        drop(parts);
+        let records = self.store.reading(|parts| {
+            let is_same = parts.generation() == self.generation;
+            is_same.then(|| parts.records(entries.clone(), max_bytes)).transpose()
+        })?;
+        let records = records.ok_or(StoreError::Superseded)?;
         let last = records.last().ok_or(StoreError::NoCommand { entry: entries.start })?.index;
         let mut commands = Vec::new();
         for record in records.into_iter().filter(|record| record.kind == RecordKind::Command) {

@@ -2,7 +2,7 @@
 //!
 //! Every entry, position and revision stays. So Raft, the index and other regions need not know of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
@@ -11,6 +11,7 @@ use anabranch_core::codec::{Put, Reader};
 use anabranch_core::retention::{Deleted, Growth};
 use bytes::Bytes;
 
+use super::manifest::Part;
 use super::new_file::{NewFile, PartRewrite};
 use super::parts::Parts;
 use super::records::Records;
@@ -28,32 +29,15 @@ const WORTHWHILE: u64 = 8;
 /// Number of rounds after which a segment with fewer deleted events is written again, too.
 const PATIENCE: u64 = 100;
 
-/// Reason why a segment was not compacted, compressed or moved. It is unchanged, and the next round tries again.
+/// Reason why a segment was not compacted or compressed. It is unchanged, and the next round tries again.
 #[derive(Debug, thiserror::Error)]
 pub enum RewriteError {
     /// The segment or its index cannot be read.
     #[error(transparent)]
     Read(#[from] StoreError),
-    /// The disk or the archive failed.
+    /// The disk failed.
     #[error("failed to write a segment again")]
     Write(#[from] io::Error),
-    /// The archive does not answer.
-    #[error("the archive cannot be reached")]
-    Unreachable(#[source] io::Error),
-    /// The place is empty, and may not be the archive that another node uses.
-    #[error(
-        "the archive has no marker, but node {node} has used one or does not answer; is it mounted?"
-    )]
-    Unmarked {
-        /// Id of that node.
-        node: u64,
-    },
-    /// The address leads to another place than before, or an object was removed.
-    #[error("the archive lacks {object}, which it had before; is it mounted?")]
-    Vanished {
-        /// Name of the object.
-        object: String,
-    },
 }
 
 /// Compaction of one store, in rounds of small steps. A store must have only one.
@@ -91,8 +75,8 @@ struct Pass {
     next: u64,
     waste: u64,
     rewrite: Option<NewFile>,
-    /// True if it writes the objects of an archived segment again.
-    replaces: bool,
+    /// True for a part in the archive. The pass only counts, see [`Compactor::wasteful`].
+    is_archived: bool,
 }
 
 impl Store {
@@ -117,6 +101,23 @@ impl Compactor {
     /// Returns the bytes of the deleted events that were found in sealed segments, and are still there.
     pub fn waste(&self) -> u64 {
         self.waste
+    }
+
+    /// Returns the deletions of the last round.
+    pub fn deleted(&self) -> &Deleted {
+        &self.deleted
+    }
+
+    /// Returns the first positions of the parts in the archive that are due to be written again. Only the leader does that.
+    pub fn wasteful(&self) -> BTreeSet<u64> {
+        let is_due = |part: &&Part| {
+            let seen = self.segments.get(&part.entries().start);
+            seen.is_some_and(|it| it.generation == part.generation && it.is_due(part.plain_bytes))
+        };
+        self.store.of_kept(|kept| {
+            let due = kept.snapshot.archived_parts().iter().filter(is_due);
+            due.map(|part| part.positions().start).collect()
+        })
     }
 
     /// Begins a round. `deleted` must be a newer copy of the table of the round before, and none of its deletions may be
@@ -148,7 +149,10 @@ impl Compactor {
         let start = part.index.first_entry();
         let sealed_end = part.index.sealed_end();
         let segments = part.log.segments_from(start);
-        let segments: Vec<_> = segments.take_while(|info| info.end_index <= sealed_end).collect();
+        let segments = segments.take_while(|info| info.end_index <= sealed_end);
+        // Objects of format 3 lose their deleted events when they become parts.
+        let is_live = part.log.as_log().is_some();
+        let segments: Vec<_> = segments.filter(|info| !(is_live && info.is_archived)).collect();
         let holding = |news: Vec<Growth<'_>>| part.look_up(|index| index.segments_holding(&news));
         let with_new = holding(deleted.since(&self.deleted).collect())?;
         // Older deletions matter only to segments that were not looked at yet.
@@ -165,7 +169,8 @@ impl Compactor {
             segment.generation = generation;
             segment.is_stale |= stale.contains(&key);
             segment.waited += u64::from(segment.waste > 0);
-            if segment.is_stale || segment.is_due(info.plain_bytes) {
+            let is_due = segment.is_due(info.plain_bytes);
+            if (segment.is_stale || is_due) && !(info.is_archived && is_due) {
                 self.passes.push(Pass {
                     key,
                     generation,
@@ -174,7 +179,7 @@ impl Compactor {
                     next: first,
                     waste: 0,
                     rewrite: None,
-                    replaces: false,
+                    is_archived: info.is_archived,
                 });
             }
         }
@@ -199,12 +204,9 @@ impl Compactor {
         let Some(IndexedLog { log, .. }) = parts.with_entry(pass.key).filter(|_| is_current) else {
             return Ok(());
         };
-        if let Some(log) = log.as_log().filter(|_| pass.replaces || pass.rewrite.is_some()) {
+        if let Some(log) = log.as_log().filter(|_| pass.rewrite.is_some()) {
             // Backups and new nodes would still get the deleted payloads from there.
             log.uncache(pass.entries.end);
-        }
-        if pass.replaces {
-            return self.replace_object(pass, give_way);
         }
         let mut records =
             log.read(pass.next..pass.entries.end, STEP_BYTES).map_err(StoreError::from)?;
@@ -228,52 +230,23 @@ impl Compactor {
                 self.waste -= std::mem::replace(segment, clean).waste;
             }
             rewrite @ Some(_) => self.passes.push(Pass { rewrite, ..pass }),
+            None if pass.is_archived && segment.is_due(pass.bytes) => {}
             None if segment.is_due(pass.bytes) => {
                 let first = pass.entries.start;
                 let part = parts.manifest().and_then(|manifest| manifest.part_at(first));
-                let rewrite = match (part, log.as_log()) {
-                    (Some(part), _) => {
-                        Some(NewFile::Part(PartRewrite::begin(&store, part.clone())?.into()))
+                let rewrite = Some(match (log.as_log(), part) {
+                    (Some(log), _) => NewFile::Segment(log.rewrite(first)?.into()),
+                    (_, Some(part)) => {
+                        NewFile::Part(PartRewrite::begin(&store, part.clone())?.into())
                     }
-                    (_, Some(log)) if !log.is_archived(first) => {
-                        Some(NewFile::Segment(log.rewrite(first)?.into()))
-                    }
-                    _ => None,
-                };
-                let replaces = rewrite.is_none();
-                self.passes.push(Pass { next: first, waste: 0, rewrite, replaces, ..pass });
+                    (None, None) => return Ok(()),
+                });
+                self.passes.push(Pass { next: first, waste: 0, rewrite, ..pass });
             }
             None if is_read => segment.is_stale = false,
             None => self.passes.push(pass),
         }
         Ok(())
-    }
-
-    /// Compacts the next object of a pass, unless another node has done so. If that node knew of more deletions, this may
-    /// undo its work. This node then learns of them too, and does it again.
-    fn replace_object(&mut self, pass: Pass, give_way: &dyn Fn()) -> Result<(), RewriteError> {
-        let log = &self.store.shared.live.log;
-        let (archive, pointer) =
-            log.archive().zip(log.pointer(pass.next)).expect("a segment stays archived");
-        let object = pointer.object_of(pass.next);
-        let (_, mut records) = archive.fetch(object).map_err(StoreError::from)?;
-        if records.iter_mut().map(|record| compact(record, &self.deleted, give_way)).sum::<usize>()
-            > 0
-        {
-            archive.store.replace(&object.name, object.encode(&records))?;
-        }
-        archive.forget(object);
-        if object.entries.end < pass.entries.end {
-            self.passes.push(Pass { next: object.entries.end, ..pass });
-        } else {
-            self.waste -= std::mem::take(self.segments.entry(pass.key).or_default()).waste;
-        }
-        Ok(())
-    }
-
-    /// Forgets a segment that has moved to the archive. Another node may have put it there before compacting it.
-    pub fn moved(&mut self, first_entry: u64) {
-        self.waste -= self.segments.remove(&first_entry).map_or(0, |segment| segment.waste);
     }
 
     /// Returns what was found so far, unless nothing was ever deleted. With it, a start need not read all segments again.
@@ -321,7 +294,7 @@ impl Segment {
 }
 
 /// Replaces the deleted events of a record by stubs. Returns the bytes that they had.
-pub(super) fn compact(record: &mut Record, deleted: &Deleted, give_way: &dyn Fn()) -> usize {
+fn compact(record: &mut Record, deleted: &Deleted, give_way: &dyn Fn()) -> usize {
     let command =
         (record.kind == RecordKind::Command).then(|| Command::decode(record.payload.clone()));
     let Some(Ok(mut command)) = command else { return 0 };

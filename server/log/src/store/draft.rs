@@ -143,6 +143,7 @@ impl PartWriter {
             commands: 0..self.next - self.first,
             bytes: self.bytes + out.len() as u64,
             plain_bytes: self.plain_bytes,
+            object: None,
             start: self.start.into(),
             end: self.scan.frontier().clone().into(),
         })

@@ -5,6 +5,7 @@ use std::ops::Range;
 use anabranch_core::Command;
 use anabranch_core::command::PlacedBundle;
 
+use super::parts::Parts;
 use super::{BundleRef, BundleSlice, Store, StoreError, slice};
 use crate::index::Direction;
 
@@ -19,11 +20,20 @@ impl Store {
         positions: Range<u64>,
         direction: Direction,
     ) -> Result<Option<BundleSlice>, StoreError> {
-        let parts = self.parts();
-        let Some(from) = direction.first(&positions) else { return Ok(None) };
-        let Some(place) = parts.entries(from, direction, 1)?.pop() else { return Ok(None) };
+        self.reading(|parts| parts.read_few(&positions, direction))
+    }
+}
+
+impl Parts<'_> {
+    fn read_few(
+        &mut self,
+        positions: &Range<u64>,
+        direction: Direction,
+    ) -> Result<Option<BundleSlice>, StoreError> {
+        let Some(from) = direction.first(positions) else { return Ok(None) };
+        let Some(place) = self.entries(from, direction, 1)?.pop() else { return Ok(None) };
         let entry = place.entry;
-        let part = parts.with_entry(entry).ok_or(StoreError::NoCommand { entry })?;
+        let part = self.with_entry(entry).ok_or(StoreError::NoCommand { entry })?;
         let layouts = part.index.layouts(entry);
         let mut needs_layouts = layouts.is_none();
         if let Some(layouts) = &layouts
@@ -43,8 +53,8 @@ impl Store {
             // The record's own checksum tells damage from compaction.
             needs_layouts = true;
         }
-        let command = parts.fetch(&[entry])?.pop().ok_or(StoreError::NoCommand { entry })?;
-        if needs_layouts {
+        let command = self.fetch(&[entry])?.pop().ok_or(StoreError::NoCommand { entry })?;
+        if needs_layouts && let Some(part) = self.with_entry(entry) {
             part.index.lay_out(entry, &command);
         }
         let limit = (positions.end - positions.start) as usize;

@@ -20,7 +20,7 @@ const BACKWARD_RUN: usize = 8;
 impl Parts<'_> {
     /// Returns the commands of the first of `entries`, at least one. `entries` must rise or fall. An entry
     /// may appear several times in a row.
-    pub(super) fn fetch(&self, entries: &[u64]) -> Result<Vec<Arc<Command>>, StoreError> {
+    pub(super) fn fetch(&mut self, entries: &[u64]) -> Result<Vec<Arc<Command>>, StoreError> {
         let mut commands: Vec<Arc<Command>> = Vec::with_capacity(entries.len());
         let mut bytes = 0;
         while commands.len() < entries.len() {
@@ -47,16 +47,19 @@ impl Parts<'_> {
     }
 
     /// Reads the first of `entries`, and the following ones that are close to it and not in the cache.
-    fn read_run(&self, entries: &[u64], max_bytes: usize) -> Result<Vec<Arc<Command>>, StoreError> {
+    fn read_run(
+        &mut self,
+        entries: &[u64],
+        max_bytes: usize,
+    ) -> Result<Vec<Arc<Command>>, StoreError> {
         let run = &entries[..self.run_len(entries)];
         let first = run[0];
         let last = run[run.len() - 1];
         let range = first.min(last)..first.max(last) + 1;
-        let log = &self.with_entry(first).ok_or(StoreError::NoCommand { entry: first })?.log;
-        let mut records = log.read(range, max_bytes)?;
+        let mut records = self.records(range, max_bytes)?;
         if last < first && records.last().is_none_or(|record| record.index < first) {
             // The result was cut short and lacks the entry that should come first.
-            records = log.read(first..first + 1, max_bytes)?;
+            records = self.records(first..first + 1, max_bytes)?;
         }
         let mut commands = Vec::with_capacity(run.len());
         for entry in run {

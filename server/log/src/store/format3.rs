@@ -72,7 +72,7 @@ impl Store {
         if !part.index.frontier().has_events_of(&snapshot.frontier) {
             return Err(damaged("its events do not end where the log begins"));
         }
-        Ok(Kept { snapshot, part: Box::new(part) })
+        Ok(Kept { snapshot, files: None, part: Box::new(part) })
     }
 
     /// Opens or begins the log of a generation.

@@ -6,6 +6,7 @@ use anabranch_core::format::Feature;
 use anabranch_core::{Command, Context, Format, Stamp};
 use bytes::Bytes;
 
+use super::archive::Sharing;
 use super::draft::{Draft, PartWriter};
 use super::format3::KeptLog;
 use super::kept::Kept;
@@ -19,19 +20,23 @@ use crate::index::Frontier;
 /// Most commands without events in a row. One run before each event and one after the last fit the numbers of a part.
 const DIGESTS_MAX: usize = RECORDS_A_POSITION as usize / 2 - 1;
 
+/// Most plain bytes at which a part ends, beside an archive. An upload holds its whole object in memory.
+const ARCHIVED_BYTES_MAX: u64 = 32 << 20;
+
 /// A generation that is being written. Dropping it removes its files. It must not be used after a failure of the disk.
 pub struct SnapshotWriter {
-    frontier: Frontier,
-    purged: Context,
-    written: Vec<Part>,
+    pub(super) frontier: Frontier,
+    pub(super) purged: Context,
+    pub(super) written: Vec<Part>,
+    pub(super) sharing: Sharing,
     open: Option<PartWriter>,
     /// Commands without events that wait for a part. The oldest go if there are too many.
     digests: VecDeque<Command>,
     /// Present if the generation is written for format 3.
     log: Option<KeptLog>,
     /// The generation that was in use when this one began.
-    follows: u64,
-    draft: Draft,
+    pub(super) follows: u64,
+    pub(super) draft: Draft,
 }
 
 /// A generation that is whole and durable, but not in use. Dropping it removes its files.
@@ -63,6 +68,7 @@ impl Store {
             frontier: Frontier::default(),
             purged: Context::new(),
             written: Vec::new(),
+            sharing: Sharing::None,
             open: None,
             digests: VecDeque::new(),
             log,
@@ -73,7 +79,9 @@ impl Store {
 
     /// Returns the size without compression at which a part ends.
     pub fn part_bytes(&self) -> u64 {
-        self.shared.live.log.options().segment_bytes
+        let options = self.shared.live.log.options();
+        let most = if options.archive.is_some() { ARCHIVED_BYTES_MAX } else { u64::MAX };
+        options.segment_bytes.min(most)
     }
 
     /// Returns the parts in use with `written` in their places. Without a manifest, these begin a series.
@@ -114,6 +122,10 @@ impl SnapshotWriter {
         if !self.frontier.is_continued_by(command) || end >= POSITIONS_END {
             return Err(self.discontinuous());
         }
+        if self.sharing.has_next() {
+            self.pass(command);
+            return self.take_reached();
+        }
         if command.events() == 0 {
             if matches!(command, Command::Import { .. }) {
                 self.digests.push_back(command.clone());
@@ -129,11 +141,15 @@ impl SnapshotWriter {
         self.write_digests(&mut open)?;
         open.push(command, command.encode(), &|| ())?;
         self.open = Some(open);
+        self.pass(command);
+        Ok(())
+    }
+
+    fn pass(&mut self, command: &Command) {
         self.frontier.advance(command);
         for placed in command.bundles().iter().filter(|placed| placed.bundle.is_thinned()) {
             self.purged.advance(placed.bundle.origin(), placed.bundle.last());
         }
-        Ok(())
     }
 
     /// Returns the numbers after the last command.
@@ -178,6 +194,7 @@ impl SnapshotWriter {
         };
         drop(parts);
         let manifest = store.manifest_with(&self.written, self.draft.generation)?;
+        let manifest = self.described(manifest);
         let end = if self.log.is_some() { &self.frontier } else { &*manifest.end() };
         if !frontier.has_events_of(end) {
             return Err(self.discontinuous());
@@ -200,7 +217,8 @@ impl SnapshotWriter {
         self.end_range()?;
         let manifest = Manifest::empty(self.draft.generation).with(&self.written).ok();
         let manifest = manifest.filter(|it| last.index < KEPT / 2 && *it.end() == self.frontier);
-        let manifest = manifest.ok_or(self.discontinuous())?;
+        let manifest = manifest.filter(|_| !self.sharing.has_next());
+        let manifest = self.described(manifest.ok_or(self.discontinuous())?);
         let mut frontier = self.frontier.clone();
         frontier.stamp = frontier.stamp.max(stamp);
         let prepared = self.finish(last, frontier, manifest, base)?;
@@ -231,7 +249,11 @@ impl SnapshotWriter {
         let folder = &self.draft.store.shared.folder;
         let (id, first) = match &self.log {
             Some(log) => (folder.log_id, log.next),
-            None => (folder.id_of(self.draft.generation), entry_at(self.frontier.next_position)),
+            None => {
+                let position = self.frontier.next_position;
+                let id = self.sharing.id_at(position);
+                (id.unwrap_or_else(|| folder.id_of(self.draft.generation)), entry_at(position))
+            }
         };
         self.draft.begin_part(id, first, self.frontier.clone())
     }
@@ -241,7 +263,7 @@ impl SnapshotWriter {
     }
 
     /// Ends the open part. A range without events has none, and loses its digests. They only make searches finer.
-    fn end_range(&mut self) -> Result<(), StoreError> {
+    pub(super) fn end_range(&mut self) -> Result<(), StoreError> {
         let Some(mut open) = self.open.take() else {
             self.digests.clear();
             return Ok(());
@@ -262,7 +284,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    fn discontinuous(&self) -> StoreError {
+    pub(super) fn discontinuous(&self) -> StoreError {
         StoreError::Discontinuous { position: self.frontier.next_position }
     }
 }
@@ -286,7 +308,8 @@ impl PreparedSnapshot {
             }
             if let Layout::Parts(manifest) = &mut snapshot.layout {
                 // Compaction may have replaced other parts since.
-                *manifest = store.manifest_with(written, draft.generation)?;
+                let now = store.manifest_with(written, draft.generation)?;
+                *manifest = manifest.clone().with_parts_of(now);
             }
             draft.stage(&snapshot)?;
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anabranch_core::{Context, Stamp};
 
 use super::manifest::Part;
-use super::records::Records;
+use super::records::{PartFiles, Records};
 use super::recovery::IndexedLog;
 use super::snapshot::Snapshot;
 use super::{Store, StoreError};
@@ -16,6 +16,8 @@ use crate::ReadError;
 pub(super) struct Kept {
     pub(super) snapshot: Snapshot,
     pub(super) part: Box<IndexedLog<dyn Records>>,
+    /// The records of `part`, if it has a manifest. They can be read without a lock.
+    pub(super) files: Option<Arc<PartFiles>>,
 }
 
 impl Store {
@@ -24,9 +26,25 @@ impl Store {
         self.of_kept(|kept| Some(kept.snapshot.clone()))
     }
 
-    /// Returns the generation of the snapshot, or 0 without one. It changes with each purge and each install.
+    /// Returns the generation of the snapshot, or 0 without one. It changes with each purge, each install, and
+    /// each move to the archive.
     pub fn generation(&self) -> u64 {
         self.parts().generation()
+    }
+
+    /// Returns the last generation that may have made gaps, or 0.
+    pub fn purged_in(&self) -> u64 {
+        self.of_kept(|Kept { snapshot, .. }| {
+            snapshot.manifest().map_or(snapshot.generation, |manifest| manifest.purged_in)
+        })
+    }
+
+    /// Returns the end of the part with `position`, if that part has not changed since `generation`.
+    pub fn unchanged_until(&self, position: u64, generation: u64) -> Option<u64> {
+        let parts = self.parts();
+        let all = parts.manifest()?.parts();
+        let part = all.get(all.partition_point(|part| part.positions().end <= position))?;
+        (part.generation <= generation).then(|| part.positions().end)
     }
 
     /// Returns the first position of the live part.
@@ -41,13 +59,14 @@ impl Store {
 
     /// Returns the parts of the snapshot, oldest first. A snapshot of format 3 counts as one.
     pub fn kept_parts(&self) -> Vec<Part> {
-        self.of_kept(|Kept { snapshot, part }| match snapshot.manifest() {
+        self.of_kept(|Kept { snapshot, part, .. }| match snapshot.manifest() {
             Some(manifest) => manifest.parts().to_vec(),
             None => vec![Part {
                 generation: snapshot.generation,
                 commands: 0..snapshot.commands(),
                 bytes: part.log.segments_from(0).map(|info| info.bytes).sum(),
                 plain_bytes: part.log.segments_from(0).map(|info| info.plain_bytes).sum(),
+                object: None,
                 start: Arc::default(),
                 end: snapshot.frontier.clone().into(),
             }],
@@ -98,9 +117,17 @@ impl Store {
     /// Returns the bytes of the kept segments on the disk.
     pub fn kept_bytes(&self) -> u64 {
         self.of_kept(|kept| match kept.snapshot.manifest() {
-            Some(manifest) => manifest.parts().iter().map(|part| part.bytes).sum(),
+            Some(manifest) => {
+                let local = &manifest.parts()[manifest.archived_parts().len()..];
+                local.iter().map(|part| part.bytes).sum()
+            }
             None => kept.part.log.segments_from(0).map(|info| info.bytes).sum(),
         })
+    }
+
+    /// Returns the bytes of the parts in the archive, without compression.
+    pub fn archived_bytes(&self) -> u64 {
+        self.of_kept(|kept| kept.snapshot.archived_parts().iter().map(|it| it.plain_bytes).sum())
     }
 
     /// Returns the first damage that a reader found in the snapshot.
@@ -108,7 +135,7 @@ impl Store {
         self.of_kept(|kept| kept.part.log.damage())
     }
 
-    fn of_kept<T: Default>(&self, tell: impl FnOnce(&Kept) -> T) -> T {
+    pub(super) fn of_kept<T: Default>(&self, tell: impl FnOnce(&Kept) -> T) -> T {
         self.shared.kept.read().as_ref().map(tell).unwrap_or_default()
     }
 }

@@ -7,10 +7,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use anabranch_core::Context;
 use anabranch_core::codec::{DecodeError, Put, Reader};
+use anabranch_core::{Context, Stamp};
 
 use super::snapshot::KEPT;
+use crate::archive::ManifestId;
+use crate::archive::part::PartObject;
 use crate::index::{Frontier, Span};
 use crate::log::SegmentInfo;
 
@@ -35,6 +37,8 @@ pub struct Part {
     pub bytes: u64,
     /// Size without compression.
     pub plain_bytes: u64,
+    /// Present if the segment is in the archive. The folder then has only the index file.
+    pub(super) object: Option<Arc<PartObject>>,
     pub(super) start: Arc<Frontier>,
     pub(super) end: Arc<Frontier>,
 }
@@ -48,6 +52,16 @@ impl Part {
     /// Returns the events that the log held before it, and after it.
     pub fn held(&self) -> Range<Context> {
         self.start.held()..self.end.held()
+    }
+
+    /// Returns a stamp that none of its events exceeds.
+    pub fn stamp(&self) -> Stamp {
+        self.end.stamp
+    }
+
+    /// Returns true if its segment is in the archive.
+    pub fn is_archived(&self) -> bool {
+        self.object.is_some()
     }
 
     /// Returns the numbers of its records.
@@ -70,8 +84,34 @@ impl Part {
             plain_bytes: self.plain_bytes,
             is_compressed: true,
             sealed: true,
-            is_archived: false,
+            is_archived: self.is_archived(),
         }
+    }
+}
+
+/// The manifest in the archive from which the first parts of a snapshot are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Archived {
+    pub(super) id: ManifestId,
+    /// Number of the last manifest in the branch whose parts may have events that the one before lacks.
+    pub(super) series: u64,
+    /// Number of the last one whose parts have lost events, or 0.
+    pub(super) purged_in: u64,
+}
+
+impl Archived {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        self.id.encode(out);
+        out.put_varint(self.series);
+        out.put_varint(self.purged_in);
+    }
+
+    pub(super) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            id: ManifestId::decode(reader)?,
+            series: reader.varint("series in the archive")?,
+            purged_in: reader.varint("last purge in the archive")?,
+        })
     }
 }
 
@@ -80,12 +120,16 @@ impl Part {
 pub(super) struct Manifest {
     /// Generation that has last written all parts. Until the next such one, parts only lose events.
     pub(super) series: u64,
+    /// Last generation that may have made gaps.
+    pub(super) purged_in: u64,
+    /// Present if the first parts are in the archive.
+    pub(super) archived: Option<Archived>,
     parts: Arc<[Part]>,
 }
 
 impl Manifest {
     pub(super) fn empty(series: u64) -> Self {
-        Self { series, parts: Arc::new([]) }
+        Self { series, purged_in: series, archived: None, parts: Arc::new([]) }
     }
 
     /// Returns the manifest in which `new` replace the parts with their positions, or follow the last one. Returns the
@@ -110,7 +154,17 @@ impl Manifest {
         if end.next_position < self.end().next_position {
             return Err(end.next_position);
         }
-        Ok(Self { series: self.series, parts: parts.into() })
+        Ok(Self { parts: parts.into(), ..self.clone() })
+    }
+
+    /// Returns this manifest with the parts of another one.
+    pub(super) fn with_parts_of(self, other: Self) -> Self {
+        Self { parts: other.parts, ..self }
+    }
+
+    /// Returns the parts in the archive. They come before all others.
+    pub(super) fn archived_parts(&self) -> &[Part] {
+        &self.parts[..self.parts.partition_point(Part::is_archived)]
     }
 
     pub(super) fn parts(&self) -> &[Part] {
@@ -155,30 +209,56 @@ impl Manifest {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.put_varint(self.series);
-        out.put_varint(self.parts.len() as u64);
-        for Part { generation, commands, bytes, plain_bytes, end, .. } in self.parts() {
-            for number in [*generation, commands.end, *bytes, *plain_bytes] {
-                out.put_varint(number);
-            }
-            end.encode(out);
-        }
+        out.put_varint(self.purged_in);
+        out.put_byte(self.archived.is_some().into());
+        self.archived.iter().for_each(|archived| archived.encode(out));
+        encode_parts(self.parts(), out);
     }
 
     pub(super) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let series = reader.varint("series")?;
-        let mut parts: Vec<Part> = Vec::new();
-        for _ in 0..reader.count("parts", 14)? {
-            let (first, start) =
-                parts.last().map(|last| (last.commands.end, last.end.clone())).unwrap_or_default();
-            parts.push(Part {
-                generation: reader.varint("generation of a part")?,
-                commands: first..reader.varint("commands of a part")?,
-                bytes: reader.varint("size of a part")?,
-                plain_bytes: reader.varint("plain size of a part")?,
-                start,
-                end: Frontier::decode(reader)?.into(),
-            });
-        }
-        Ok(Self { series, parts: parts.into() })
+        Ok(Self {
+            series: reader.varint("series")?,
+            purged_in: reader.varint("last purge")?,
+            archived: optional(reader, Archived::decode)?,
+            parts: decode_parts(reader)?.into(),
+        })
     }
+}
+
+/// Encodes consecutive parts from position 0 on.
+pub(super) fn encode_parts(parts: &[Part], out: &mut Vec<u8>) {
+    out.put_varint(parts.len() as u64);
+    for Part { generation, commands, bytes, plain_bytes, object, end, .. } in parts {
+        for number in [*generation, commands.end, *bytes, *plain_bytes] {
+            out.put_varint(number);
+        }
+        out.put_byte(object.is_some().into());
+        object.iter().for_each(|object| object.encode(out));
+        end.encode(out);
+    }
+}
+
+pub(super) fn decode_parts(reader: &mut Reader) -> Result<Vec<Part>, DecodeError> {
+    let mut parts: Vec<Part> = Vec::new();
+    for _ in 0..reader.count("parts", 15)? {
+        let (first, start) =
+            parts.last().map(|last| (last.commands.end, last.end.clone())).unwrap_or_default();
+        parts.push(Part {
+            generation: reader.varint("generation of a part")?,
+            commands: first..reader.varint("commands of a part")?,
+            bytes: reader.varint("size of a part")?,
+            plain_bytes: reader.varint("plain size of a part")?,
+            object: optional(reader, PartObject::decode)?.map(Arc::new),
+            start,
+            end: Frontier::decode(reader)?.into(),
+        });
+    }
+    Ok(parts)
+}
+
+fn optional<T>(
+    reader: &mut Reader,
+    decode: fn(&mut Reader) -> Result<T, DecodeError>,
+) -> Result<Option<T>, DecodeError> {
+    (reader.byte("presence")? == 1).then(|| decode(reader)).transpose()
 }

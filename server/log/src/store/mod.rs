@@ -8,8 +8,7 @@
 //! [`Part`]s. The *live part* is the rest of the Raft log. Positions and sequence numbers stay dense over both;
 //! revisions have holes. Each read sees one generation of the snapshot.
 
-#[cfg(test)]
-mod archived;
+mod archive;
 mod commands;
 mod compact;
 mod draft;
@@ -19,7 +18,6 @@ mod format3;
 mod generation;
 mod kept;
 mod manifest;
-mod moving;
 mod new_file;
 mod parts;
 #[cfg(test)]
@@ -52,11 +50,11 @@ use crate::index::{Candidates, Direction, EventIndex, Frontier, IndexError, Inde
 use crate::log::Log;
 use recovery::IndexedLog;
 
+pub use archive::{ArchiveError, Archiver, Found, Obstacle, Offload, Published, Reader, Urgency};
 pub use commands::{Boundary, Commands};
 pub use compact::{Compactor, RewriteError};
 pub use generation::{PreparedSnapshot, SnapshotWriter};
 pub use manifest::Part;
-pub use moving::{Moved, Mover};
 pub use parts::StoreIndex;
 pub use recovery::Recovery;
 pub use salvage::{Losses, Salvage};
@@ -127,6 +125,9 @@ pub enum StoreError {
         /// Error of the disk.
         source: std::io::Error,
     },
+    /// Parts of the snapshot are in an archive, and the log's options name none.
+    #[error("{}", crate::OpenError::NoArchive)]
+    NoArchive,
     /// The store has switched to another generation since the work began. Begin again.
     #[error("a newer snapshot has replaced the entries that were being read")]
     Superseded,
@@ -149,6 +150,7 @@ impl StoreError {
                 | Self::KeyMissing { .. }
                 | Self::Folder { .. }
                 | Self::SnapshotIo { .. }
+                | Self::NoArchive
                 | Self::Superseded
                 | Self::Discontinuous { .. }
         )
@@ -358,7 +360,7 @@ impl Store {
     /// # Errors
     /// [`StoreError`]; [`StoreError::NoCommand`] if the entry belongs to Raft itself, or was purged.
     pub fn read_entry(&self, entry: u64) -> Result<Arc<Command>, StoreError> {
-        let mut commands = self.parts().fetch(&[entry])?;
+        let mut commands = self.reading(|parts| parts.fetch(&[entry]))?;
         commands.pop().ok_or(StoreError::NoCommand { entry })
     }
 
@@ -377,40 +379,41 @@ impl Store {
         max_events: usize,
         max_bytes: usize,
     ) -> Result<Vec<BundleSlice>, StoreError> {
-        let limit = max_events.clamp(1, PAGE);
-        let parts = self.parts();
-        let mut places = parts.entries(from, direction, limit)?;
-        // The first entry gives at least one event.
-        let mut found = 1;
-        let needed = places.iter().skip(1).take_while(|place| {
-            let is_needed = found < max_events as u64;
-            found += place.events;
-            is_needed
-        });
-        places.truncate(1 + needed.count());
-        let mut slices = Vec::new();
-        let mut events = 0;
-        let mut bytes = 0;
-        let mut rest = &places[..];
-        while !rest.is_empty() {
-            let entries: Vec<u64> = rest.iter().map(|place| place.entry).collect();
-            let commands = parts.fetch(&entries)?;
-            for (place, command) in rest.iter().zip(&commands) {
-                for bundle in direction.order(slice::bundles_of(command, place.entry)) {
-                    let size = bundle.bundle().encoded().len();
-                    if events > 0 && (events >= max_events || bytes + size > max_bytes) {
-                        return Ok(slices);
-                    }
-                    let left = max_events.max(1) - events;
-                    if let Some(slice) = slice::cut(bundle, from, direction, left) {
-                        (events, bytes) = (events + slice.len(), bytes + size);
-                        slices.push(slice);
+        self.reading(|parts| {
+            let limit = max_events.clamp(1, PAGE);
+            let mut places = parts.entries(from, direction, limit)?;
+            // The first entry gives at least one event.
+            let mut found = 1;
+            let needed = places.iter().skip(1).take_while(|place| {
+                let is_needed = found < max_events as u64;
+                found += place.events;
+                is_needed
+            });
+            places.truncate(1 + needed.count());
+            let mut slices = Vec::new();
+            let mut events = 0;
+            let mut bytes = 0;
+            let mut rest = &places[..];
+            while !rest.is_empty() {
+                let entries: Vec<u64> = rest.iter().map(|place| place.entry).collect();
+                let commands = parts.fetch(&entries)?;
+                for (place, command) in rest.iter().zip(&commands) {
+                    for bundle in direction.order(slice::bundles_of(command, place.entry)) {
+                        let size = bundle.bundle().encoded().len();
+                        if events > 0 && (events >= max_events || bytes + size > max_bytes) {
+                            return Ok(slices);
+                        }
+                        let left = max_events.max(1) - events;
+                        if let Some(slice) = slice::cut(bundle, from, direction, left) {
+                            (events, bytes) = (events + slice.len(), bytes + size);
+                            slices.push(slice);
+                        }
                     }
                 }
+                rest = &rest[commands.len()..];
             }
-            rest = &rest[commands.len()..];
-        }
-        Ok(slices)
+            Ok(slices)
+        })
     }
 
     /// Returns bundles of an origin in the form in which they are sent to other regions. The first one
@@ -426,24 +429,25 @@ impl Store {
         from: Seq,
         max_bytes: usize,
     ) -> Result<Vec<BundleSlice>, StoreError> {
-        let parts = self.parts();
-        let places = parts
-            .with_seq(origin, from)
-            .look_up(|index| index.bundles_of(origin, from, max_bytes.clamp(1, PAGE)))?;
-        let mut bytes = 0;
-        let fits = places.iter().take_while(|place| {
-            let first = bytes == 0;
-            bytes += place.bytes as usize;
-            first || bytes <= max_bytes
-        });
-        let places = &places[..fits.count()];
-        let entries: Vec<u64> = places.iter().map(|place| place.entry).collect();
-        let commands = parts.fetch(&entries)?;
-        places
-            .iter()
-            .zip(&commands)
-            .map(|(place, command)| slice::placed_at(command, place))
-            .collect()
+        self.reading(|parts| {
+            let places = parts
+                .with_seq(origin, from)
+                .look_up(|index| index.bundles_of(origin, from, max_bytes.clamp(1, PAGE)))?;
+            let mut bytes = 0;
+            let fits = places.iter().take_while(|place| {
+                let first = bytes == 0;
+                bytes += place.bytes as usize;
+                first || bytes <= max_bytes
+            });
+            let places = &places[..fits.count()];
+            let entries: Vec<u64> = places.iter().map(|place| place.entry).collect();
+            let commands = parts.fetch(&entries)?;
+            places
+                .iter()
+                .zip(&commands)
+                .map(|(place, command)| slice::placed_at(command, place))
+                .collect()
+        })
     }
 
     /// Returns the bundle with this event, if it is in memory. Never waits for the disk.

@@ -1,6 +1,7 @@
 //! Look-ups over the kept part and the live part, as if they had one index.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use anabranch_core::{Origin, Seq};
 use parking_lot::RwLockReadGuard;
@@ -14,8 +15,9 @@ use super::{Shared, Store, StoreError};
 use crate::index::{
     BundlePlace, Candidates, Direction, EntryPlace, IndexError, StreamPlace, Wanted,
 };
+use crate::record::Record;
 
-/// Both parts of a store. A switch waits until this is dropped, so a thread must never hold two.
+/// Both parts of a store. A switch waits until this is dropped or reads the archive, so a thread must never hold two.
 pub(super) struct Parts<'a> {
     pub(super) shared: &'a Shared,
     kept: RwLockReadGuard<'a, Option<Kept>>,
@@ -24,6 +26,19 @@ pub(super) struct Parts<'a> {
 impl Store {
     pub(super) fn parts(&self) -> Parts<'_> {
         Parts { shared: &self.shared, kept: self.shared.kept.read() }
+    }
+
+    /// Runs a read, and repeats it if a switch came while it waited for the archive.
+    pub(super) fn reading<T>(
+        &self,
+        mut read: impl FnMut(&mut Parts<'_>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        loop {
+            match read(&mut self.parts()) {
+                Err(StoreError::Superseded) => {}
+                done => return done,
+            }
+        }
     }
 
     /// Returns the parts, unless that would wait for a switch.
@@ -87,6 +102,26 @@ impl Parts<'_> {
             snapshot.entries().contains(&entry) || (snapshot.first_live()..KEPT).contains(&entry)
         });
         is_held.then(|| self.kept_if(entry >= KEPT))
+    }
+
+    /// Reads records. Lets a switch pass while it waits for the archive, because all other readers would wait behind that
+    /// switch. Fails with [`StoreError::Superseded`] if one did.
+    pub(super) fn records(
+        &mut self,
+        entries: Range<u64>,
+        max_bytes: usize,
+    ) -> Result<Vec<Record>, StoreError> {
+        let entry = entries.start;
+        let log = &self.with_entry(entry).ok_or(StoreError::NoCommand { entry })?.log;
+        let files = self.kept.as_ref().and_then(|kept| kept.files.as_ref());
+        let Some(files) = files.filter(|it| entry >= KEPT && it.is_archived(entry)).cloned() else {
+            return Ok(log.read(entries, max_bytes)?);
+        };
+        let records = RwLockReadGuard::unlocked(&mut self.kept, || files.read(entries, max_bytes));
+        match self.kept.as_ref().and_then(|kept| kept.files.as_ref()) {
+            Some(now) if Arc::ptr_eq(now, &files) => Ok(records?),
+            _ => Err(StoreError::Superseded),
+        }
     }
 
     /// Collects up to `limit` results from the parts. `look` takes the number that is still wanted.

@@ -116,13 +116,25 @@ fn a_recorded_log_opens_and_shows_everything() {
 #[test]
 fn pointers_and_objects_keep_their_bytes() {
     let archive = Arc::default();
-    let mut node = super::archived::Node::new(&archive, &history(), 2_000);
-    node.move_all();
-    node.check();
+    let mut node = super::archive::tests::Node::new(&archive, &history(), 2_000);
+    node.move_as_format_3();
+    node.check(&history());
     let object = archive.objects().unwrap().pop_first().unwrap().1.to_vec();
     let pointer = node.disk.content(&crate::segment::path(Path::new("log"), 1)).unwrap();
     check_recorded("object-1", &object);
     check_recorded("pointer-1", &pointer);
+}
+
+#[test]
+fn manifests_and_parts_in_the_archive_keep_their_bytes() {
+    let archive = Arc::default();
+    let mut node = super::archive::tests::Node::new(&archive, &history(), 2_000);
+    node.move_all();
+    node.publish(0..1, 0);
+    let object = |name: String| archive.objects().unwrap()[&name].to_vec();
+    let part = node.store.kept_parts()[1].object.clone().unwrap();
+    check_recorded("archived-manifest-1", &object(node.store.manifest_id().unwrap().name()));
+    check_recorded("archived-part-1", &object(part.name()));
 }
 
 #[test]

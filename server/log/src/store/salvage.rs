@@ -14,8 +14,10 @@ use bytes::Bytes;
 
 use self::history::{History, Search, Verdict};
 use super::format3::first_record;
+use super::manifest::Part;
 use super::snapshot::{FOLDER, Folder, Layout, Snapshot};
 use crate::archive::Archive;
+use crate::archive::part::{PartObject, file_with};
 use crate::archive::pointer::Pointer;
 use crate::disk::Disk;
 use crate::error::OpenError;
@@ -49,6 +51,8 @@ struct Segments {
     firsts: Vec<u64>,
     /// Records that they are known to have.
     known: Range<u64>,
+    /// Present for a part in the archive: its object, and the size of the segment in it.
+    object: Option<(Arc<PartObject>, u64)>,
 }
 
 /// Records and events that a [`Salvage`] could not read.
@@ -79,7 +83,7 @@ impl Salvage {
     /// Returns the base of a shard's snapshot, if there is a whole one.
     pub fn base(disk: &dyn Disk, shard_dir: &Path, options: &LogOptions) -> Option<Bytes> {
         let folder = Folder { path: shard_dir.join(FOLDER), log_id: options.log_id };
-        folder.current(disk).ok()??.base(disk).ok()
+        folder.described(disk)?.base(disk).ok()
     }
 
     /// Reads the files in a shard's folder once, to learn which commands were accepted. `saved` has the last entry and the
@@ -94,7 +98,7 @@ impl Salvage {
         saved: Option<(u64, Frontier)>,
     ) -> io::Result<Self> {
         let folder = Folder { path: shard_dir.join(FOLDER), log_id: options.log_id };
-        let snapshot = folder.current(&*disk).ok().flatten();
+        let snapshot = folder.described(&*disk);
         let kept = match &snapshot {
             Some(snapshot) => Some(described(&*disk, snapshot)?),
             None => undescribed(&*disk, &folder)?,
@@ -202,7 +206,8 @@ impl Salvage {
         let mut saved = self.saved.as_ref().filter(|(last, _)| first <= last + 1);
         let known = first..saved.map_or(first, |(last, _)| last + 1);
         let firsts = firsts_in(&*self.disk, &self.live)?;
-        let live = Segments { dir: self.live.clone(), log_id: self.log_id, firsts, known };
+        let live =
+            Segments { dir: self.live.clone(), log_id: self.log_id, firsts, known, object: None };
         self.read_segments(&live, &mut |found| -> Result<(), E> {
             let Some((last, frontier)) = saved else { return meet(found) };
             let after = match found {
@@ -255,11 +260,19 @@ impl Salvage {
     }
 
     fn remains(&self, of: &Segments, first: u64) -> io::Result<Remains> {
-        let Some(file) = open(&*self.disk, &of.dir, first)? else { return Ok(Remains::default()) };
+        let archive =
+            || self.archive.as_ref().ok_or_else(|| io::Error::other(OpenError::NoArchive));
+        let file = match &of.object {
+            Some((object, bytes)) => {
+                let content = archive()?.get(&object.name())?;
+                content.map(|it| file_with(it.slice(..it.len().min(*bytes as usize))))
+            }
+            None => open(&*self.disk, &of.dir, first)?,
+        };
+        let Some(file) = file else { return Ok(Remains::default()) };
         let id = SegmentId::of_damaged(&*file, of.log_id, first);
         let Ok(Some(pointer)) = Pointer::read(&*file, id) else { return Ok(Remains::of(file, id)) };
-        let archive =
-            self.archive.as_ref().ok_or_else(|| io::Error::other(OpenError::NoArchive))?;
+        let archive = archive()?;
         let mut remains = Remains { marked_end: pointer.end, ..Remains::default() };
         for object in &pointer.objects {
             let records = archive.get(&object.name)?.and_then(|bytes| object.decode(&bytes));
@@ -275,8 +288,12 @@ fn described(disk: &dyn Disk, snapshot: &Snapshot) -> io::Result<Vec<Segments>> 
     let folder = &snapshot.folder;
     Ok(match &snapshot.layout {
         Layout::Parts(manifest) => {
-            let parts = manifest.parts().iter();
-            parts.map(|part| of_part(folder, part.generation, part.entries())).collect()
+            let segments = |part: &Part| Segments {
+                log_id: folder.id_of_part(part),
+                object: part.object.clone().map(|object| (object, part.bytes)),
+                ..of_part(folder, part.generation, part.entries())
+            };
+            manifest.parts().iter().map(segments).collect()
         }
         Layout::Log { .. } => vec![of_log(disk, folder, snapshot.generation, snapshot.entries())?],
     })
@@ -303,7 +320,7 @@ fn undescribed(disk: &dyn Disk, folder: &Folder) -> io::Result<Option<Vec<Segmen
 
 fn of_part(folder: &Folder, generation: u64, known: Range<u64>) -> Segments {
     let log_id = folder.id_of(generation);
-    Segments { dir: folder.of(generation), log_id, firsts: vec![known.start], known }
+    Segments { dir: folder.of(generation), log_id, firsts: vec![known.start], known, object: None }
 }
 
 fn of_log(
@@ -313,7 +330,7 @@ fn of_log(
     known: Range<u64>,
 ) -> io::Result<Segments> {
     let dir = folder.of(generation);
-    Ok(Segments { firsts: firsts_in(disk, &dir)?, dir, log_id: folder.log_id, known })
+    Ok(Segments { firsts: firsts_in(disk, &dir)?, dir, log_id: folder.log_id, known, object: None })
 }
 
 fn firsts_in(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u64>> {

@@ -1,11 +1,10 @@
 //! Reads a whole store from its files, so that damage is found while another copy is still whole.
 
-use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
 
 use super::records::Records;
-use super::{Snapshot, Store, StoreError};
+use super::{Part, Snapshot, Store, StoreError};
 use crate::error::ReadError;
 use crate::record::Record;
 use crate::repair::Repair;
@@ -68,7 +67,7 @@ impl Store {
         }
     }
 
-    /// Finishes the repair of a committed segment, unless a snapshot has replaced that. The archive must take no step
+    /// Finishes the repair of a committed segment, unless a snapshot has replaced that. Compaction must take no step
     /// meanwhile.
     ///
     /// # Errors
@@ -99,6 +98,9 @@ impl Scrubber {
             return read;
         }
         if !self.kept.is_empty() {
+            if let Some(part) = store.archived_from(self.kept.start) {
+                return self.pass_archived(&part);
+            }
             let parts = store.parts();
             let kept = parts.all().next().expect("a store has a part");
             let read = read(&kept.log, &mut self.kept, &mut self.segment, false);
@@ -111,6 +113,15 @@ impl Scrubber {
         }
         self.live.start = self.live.start.max(store.first_live());
         read(&store.shared.live.log, &mut self.live, &mut self.segment, self.reads_archive)
+    }
+
+    /// Checks a part in the archive, if this pass reads the archive.
+    fn pass_archived(&mut self, part: &Part) -> Result<usize, ScrubError> {
+        let checked = self.reads_archive.then(|| self.store.verify_part(part));
+        let bytes = checked.map_or(Ok(0), |checked| checked.map(|()| part.bytes as usize));
+        let bytes = unless_unreachable(bytes)?;
+        self.kept.start = part.entries().end;
+        Ok(bytes)
     }
 
     fn read_base(&self, snapshot: &Snapshot) -> Result<usize, ScrubError> {
@@ -169,11 +180,15 @@ fn read(
         return Ok(0);
     };
     let object = pointer.object_of(entries.start);
-    let bytes = match archive.fetch(object) {
-        Ok((bytes, _)) => bytes.len(),
-        Err(ReadError::Archive { source, .. }) if source.kind() == ErrorKind::InvalidData => 0,
-        Err(error) => return Err(ScrubError::Postponed(error.to_string())),
-    };
+    let fetched = archive.fetch(object).map(|it| it.iter().map(Record::stored_bytes).sum());
+    let bytes = unless_unreachable(fetched)?;
     entries.start = object.entries.end.min(segment.end_index);
     Ok(bytes)
+}
+
+/// Lets a pass go on after a lost object, which the store has noted.
+fn unless_unreachable(read: Result<usize, ReadError>) -> Result<usize, ScrubError> {
+    read.or_else(|error| {
+        if error.is_lost_object() { Ok(0) } else { Err(ScrubError::Postponed(error.to_string())) }
+    })
 }

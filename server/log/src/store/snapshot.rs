@@ -2,6 +2,7 @@
 //!
 //! - `snapshot/current` describes the snapshot in use, and has its [manifest](super::manifest). Renaming it is the switch
 //!   to the next one.
+//! - `snapshot/copy` repeats that description if parts are in the archive. Only a salvage reads it.
 //! - `snapshot/<generation>/` has the parts that one purge, install or compaction has written, as far as they are in use.
 //!   The folder of the last purge or install also has `base`.
 //! - `snapshot/*.sum` are summaries of the parts' index files. Like those, they are derived.
@@ -25,6 +26,7 @@ use crate::segment;
 
 pub(super) const FOLDER: &str = "snapshot";
 const CURRENT: &str = "current";
+const COPY: &str = "copy";
 pub(super) const BASE: &str = "base";
 /// Versions of the description.
 const WITH_LOG: u8 = 1;
@@ -107,6 +109,11 @@ impl Snapshot {
         if let Layout::Parts(manifest) = &self.layout { Some(manifest) } else { None }
     }
 
+    /// Returns the parts in the archive.
+    pub(super) fn archived_parts(&self) -> &[Part] {
+        self.manifest().map(Manifest::archived_parts).unwrap_or_default()
+    }
+
     /// Returns true if a part of an earlier snapshot is still in use.
     pub(super) fn has(&self, part: &Part) -> bool {
         let found = self.manifest().and_then(|manifest| manifest.part_at(part.entries().start));
@@ -144,6 +151,12 @@ impl Snapshot {
         let dir = self.folder.of(generation);
         write(disk, &dir.join(CURRENT), self.folder.seed(0), &[self.encode().into()])?;
         disk.sync_dir(&dir)
+    }
+
+    /// Writes the copy of the description. Without a description, no file tells which objects have the parts.
+    pub(super) fn write_copy(&self, disk: &dyn Disk) -> io::Result<()> {
+        write(disk, &self.folder.path.join(COPY), self.folder.seed(0), &[self.encode().into()])?;
+        disk.sync_dir(&self.folder.path)
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -199,6 +212,11 @@ impl Folder {
         (u128::from_le_bytes(self.log_id) ^ (u128::from(generation) << 64)).to_le_bytes()
     }
 
+    /// Returns the id that the checksums of a part depend on.
+    pub(super) fn id_of_part(&self, part: &Part) -> [u8; 16] {
+        part.object.as_ref().map_or_else(|| self.id_of(part.generation), |object| object.id)
+    }
+
     /// Returns the path of a part's segment.
     pub(super) fn path_of(&self, part: &Part) -> PathBuf {
         segment::path(&self.of(part.generation), part.entries().start)
@@ -206,6 +224,10 @@ impl Folder {
 
     /// Makes the description that a generation has staged the current one, durably.
     pub(super) fn make_current(&self, disk: &dyn Disk, generation: u64) -> io::Result<()> {
+        match disk.remove(&self.path.join(COPY)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
         disk.rename(&self.of(generation).join(CURRENT), &self.path.join(CURRENT))?;
         disk.sync_dir(&self.path)
     }
@@ -217,6 +239,14 @@ impl Folder {
         // A process may have been killed in the middle of the switch. From here on, the switch is relied on.
         disk.sync_dir(&self.path).map_err(failed)?;
         Snapshot::decode(self.clone(), &mut Reader::new(bytes)).map(Some).map_err(damaged)
+    }
+
+    /// Returns the snapshot in use, by its description or else by the copy, if either is whole.
+    pub(super) fn described(&self, disk: &dyn Disk) -> Option<Snapshot> {
+        self.current(disk).ok().flatten().or_else(|| {
+            let copy = read(disk, &self.path.join(COPY), self.seed(0)).ok()??;
+            Snapshot::decode(self.clone(), &mut Reader::new(copy)).ok()
+        })
     }
 
     /// Returns true if the description of the current generation is whole. Writes nothing.

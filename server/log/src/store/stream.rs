@@ -29,7 +29,9 @@ impl Store {
         max_events: usize,
         max_bytes: usize,
     ) -> Result<Vec<PlacedEvent>, StoreError> {
-        self.parts().read_stream(stream, from_revision, direction, max_events, max_bytes)
+        self.reading(|parts| {
+            parts.read_stream(stream, from_revision, direction, max_events, max_bytes)
+        })
     }
 
     /// Does the same as [`read_stream`](Self::read_stream), from a revision that is known to be applied. Only the
@@ -46,15 +48,16 @@ impl Store {
         max_events: usize,
         max_bytes: usize,
     ) -> Result<Vec<PlacedEvent>, StoreError> {
-        let parts = self.parts();
-        let events = parts.read_stream(stream, revision, direction, max_events, max_bytes)?;
-        if events.first().is_none_or(|first| first.revision != revision) {
-            let older = parts.read_stream(stream, revision, Direction::Backward, 1, 1)?;
-            if !parts.may_have_hole_after(older.first()) {
-                return Err(unindexed(stream, revision));
+        self.reading(|parts| {
+            let events = parts.read_stream(stream, revision, direction, max_events, max_bytes)?;
+            if events.first().is_none_or(|first| first.revision != revision) {
+                let older = parts.read_stream(stream, revision, Direction::Backward, 1, 1)?;
+                if !parts.may_have_hole_after(older.first()) {
+                    return Err(unindexed(stream, revision));
+                }
             }
-        }
-        Ok(events)
+            Ok(events)
+        })
     }
 
     /// Returns slices that probably hold the events of a stream from a revision on. Decodes no event.
@@ -68,11 +71,19 @@ impl Store {
         stream: &str,
         mut revision: u64,
     ) -> Result<Vec<BundleSlice>, StoreError> {
-        let parts = self.parts();
-        let places =
-            parts.stream_places_after(stream, revision, None, Direction::Forward, SLICE_PLACES)?;
+        let (places, commands) = self.reading(|parts| {
+            let places = parts.stream_places_after(
+                stream,
+                revision,
+                None,
+                Direction::Forward,
+                SLICE_PLACES,
+            )?;
+            let commands = parts.commands_at(&places)?;
+            Ok((places, commands))
+        })?;
         let mut slices = Vec::new();
-        for (places, command) in by_entry(&places).zip(parts.commands_at(&places)?) {
+        for (places, command) in by_entry(&places).zip(commands) {
             for place in places {
                 if place.revision != revision {
                     continue;
@@ -116,7 +127,7 @@ fn by_entry(places: &[StreamPlace]) -> impl Iterator<Item = &[StreamPlace]> {
 
 impl Parts<'_> {
     /// Returns the commands of the first of these places, each once. Does not read large entries between them.
-    fn commands_at(&self, places: &[StreamPlace]) -> Result<Vec<Arc<Command>>, StoreError> {
+    fn commands_at(&mut self, places: &[StreamPlace]) -> Result<Vec<Arc<Command>>, StoreError> {
         let is_near = |one: &StreamPlace, next: &StreamPlace| {
             one.entry.abs_diff(next.entry) <= 1
                 || one.position.abs_diff(next.position) <= NEAR_EVENTS
@@ -142,7 +153,7 @@ impl Parts<'_> {
     }
 
     fn read_stream(
-        &self,
+        &mut self,
         stream: &str,
         from_revision: u64,
         direction: Direction,
@@ -200,7 +211,7 @@ impl Parts<'_> {
     /// Returns the events at the first of `places`, at least one. Neighbours in a stream are often neighbours
     /// in a bundle, so the last decoded bundle is kept in `decoded`.
     fn events_at(
-        &self,
+        &mut self,
         places: &[StreamPlace],
         decoded: &mut Option<(BundleRef, Vec<EventView>)>,
     ) -> Result<Vec<PlacedEvent>, StoreError> {

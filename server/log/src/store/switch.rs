@@ -58,6 +58,9 @@ impl Store {
     /// Checks that the files of all parts exist, and rebuilds missing index files. Reads no other part.
     fn open_parts(&self, snapshot: Snapshot, manifest: &Manifest) -> Result<Kept, StoreError> {
         let folder = &self.shared.folder;
+        if manifest.archived.is_some() && self.shared.live.log.archive().is_none() {
+            return Err(StoreError::NoArchive);
+        }
         let kept = self.with_parts(snapshot, manifest, None);
         let mut files = BTreeSet::new();
         for generation in BTreeSet::from_iter(manifest.parts().iter().map(|it| it.generation)) {
@@ -69,7 +72,7 @@ impl Store {
         }
         for part in manifest.parts() {
             let segment = folder.path_of(part);
-            if !files.contains(&segment) {
+            if !part.is_archived() && !files.contains(&segment) {
                 return Err(damaged(format!("{} is missing", segment.display())));
             }
             if !files.contains(&segment.with_extension("idx")) {
@@ -96,7 +99,7 @@ impl Store {
             index
         });
         index.cover(manifest.parts().iter().map(|part| {
-            (live.home(&folder.of(part.generation), folder.id_of(part.generation)), part.span())
+            (live.home(&folder.of(part.generation), folder.id_of_part(part)), part.span())
         }));
         let damage = old.and_then(|(old, before)| {
             let generation = |of: &Manifest, first| of.part_at(first).map(|part| part.generation);
@@ -106,8 +109,11 @@ impl Store {
             })
         });
         let disk = Arc::clone(&self.shared.disk);
-        let files = PartFiles::new(disk, folder.clone(), manifest.clone(), damage);
-        Kept { snapshot, part: Box::new(IndexedLog::new(files, index)) }
+        let archive = self.shared.live.log.archive().cloned();
+        let files =
+            Arc::new(PartFiles::new(disk, archive, folder.clone(), manifest.clone(), damage));
+        let part = Box::new(IndexedLog::new(Arc::clone(&files), index));
+        Kept { snapshot, part, files: Some(files) }
     }
 
     /// Puts the snapshot in use that `draft` has staged. `opened` is its reader, if it has no manifest. The caller holds
@@ -145,6 +151,12 @@ impl Store {
         let old = current.replace(kept);
         drop(current);
 
+        if !snapshot.archived_parts().is_empty()
+            && let Err(error) = snapshot.write_copy(&*shared.disk)
+        {
+            tracing::warn!(%error, "failed to write the copy of the snapshot's description");
+        }
+        self.forget_replaced();
         if let Some(Kept { snapshot: old, .. }) = old {
             let parts = old.manifest().map(Manifest::parts).unwrap_or_default();
             let replaced = parts.iter().filter(|part| !snapshot.has(part));

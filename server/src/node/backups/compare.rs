@@ -69,13 +69,19 @@ impl Comparison<'_> {
         let Some(newest) = self.newest().await? else {
             // A share that was unmounted does not refute an earlier finding.
             self.shard.end_wait_for_backup();
+            self.shard.state().backup().first_needed = u64::MAX;
             return Ok(());
         };
         // This comes second, so that a sound log has all that the manifest names.
         self.sources.catch_up_in(self.shard).await?;
         let own = origin_of(self.shard)?;
         let log = self.sources.log(self.shard, own.incarnation);
-        match check_continues(&log, &newest.manifest).await {
+        let continued = check_continues(&log, &newest.manifest).await;
+        if !matches!(continued, Err(Error::Source(_))) {
+            self.shard.state().backup().first_needed =
+                if continued.is_ok() { newest.manifest.first_needed() } else { u64::MAX };
+        }
+        match continued {
             Ok(()) | Err(Error::Outdated | Error::Foreign { .. }) => {}
             Err(Error::Diverged { .. }) => {
                 if let Some(life) = newest.place.life_in(&newest.manifest).await?

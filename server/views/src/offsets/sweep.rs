@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anabranch_log::derived::states::{StateError, States};
 
 use super::run::{RUN, Run, partition_key, row_key};
-use super::{Follower, RUNS, SWEPT, encode, key};
+use super::{Follower, RUNS, SWEPT, encode, key, numbers};
 use crate::follow::{Handler, Pass, PassError};
 use crate::read::View;
 
@@ -15,8 +15,9 @@ const STEP_ROWS: usize = 128;
 
 /// Sweep that is under way.
 pub(super) struct Sweep {
-    /// Generation of the store when the sweep began.
+    /// Last purge of the store when the sweep began, and when the one before it did.
     generation: u64,
+    earlier: u64,
     /// Key of the last row that is done.
     after: Option<Vec<u8>>,
 }
@@ -26,12 +27,14 @@ impl<V: View> Follower<V> {
     pub(super) fn sweep(&mut self) -> Result<Pass, PassError> {
         let offsets = Arc::clone(&self.offsets);
         let Some(mut sweep) = self.sweep.take() else {
-            let generation = self.view.store().generation();
-            if generation == 0 || offsets.states.get(&key(SWEPT, ""))? == encode([generation]) {
+            let generation = self.view.store().purged_in();
+            let swept = if generation > 0 { offsets.states.get(&key(SWEPT, ""))? } else { None };
+            if generation == 0 || swept == encode([generation]) {
                 return Ok(Pass::Done);
             }
             self.flush()?;
-            self.sweep = Some(Sweep { generation, after: None });
+            let earlier = swept.and_then(|swept| numbers(swept).ok()?.pop());
+            self.sweep = Some(Sweep { generation, earlier: earlier.unwrap_or(0), after: None });
             return Ok(Pass::More);
         };
         let rows = offsets.states.scan(&key(RUNS, ""), sweep.after.as_deref(), STEP_ROWS)?;
@@ -59,7 +62,7 @@ impl<V: View> Follower<V> {
             if all.end != run.first {
                 return Err(damaged().into());
             }
-            reads += self.add_retained(all, run)?;
+            reads += self.add_retained(all, run, sweep.earlier)?;
             changes.insert(key.clone(), None);
             sweep.after = Some(key);
         }
@@ -70,18 +73,24 @@ impl<V: View> Follower<V> {
         Ok(Pass::More)
     }
 
-    /// Continues `all` with `run`, but without its purged events. Returns the number of bundles that it has read.
-    fn add_retained(&self, all: &mut Run, mut run: Run) -> Result<usize, PassError> {
+    /// Continues `all` with `run`, but without its purged events. Returns the number of bundles that it has read. It reads
+    /// no part that is as old as the generation `swept`, because that may be in the archive.
+    fn add_retained(&self, all: &mut Run, mut run: Run, swept: u64) -> Result<usize, PassError> {
         run.events.sort_unstable_by_key(|(_, position)| *position);
         let mut retained = Vec::new();
         let mut rest = &run.events[..];
         let mut reads = 0;
         while let Some(&(_, first)) = rest.first() {
-            let slice = self.slice_at(first, 1)?.ok_or(StateError::InDoubt)?;
-            let end = slice.source.end_position();
+            let (end, is_gap) = match self.view.store().unchanged_until(first, swept) {
+                Some(end) => (end, false),
+                None => {
+                    let slice = self.slice_at(first, 1)?.ok_or(StateError::InDoubt)?;
+                    (slice.source.end_position(), slice.bundle().is_gap())
+                }
+            };
             let (within, later) =
                 rest.split_at(rest.partition_point(|(_, position)| *position < end));
-            if !slice.bundle().is_gap() {
+            if !is_gap {
                 retained.extend_from_slice(within);
             }
             rest = later;

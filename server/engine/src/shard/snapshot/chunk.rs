@@ -1,7 +1,7 @@
 //! Format of the snapshot stream. Backups hold it, so every later release must read it.
 //!
 //! ```text
-//! stream   Begin, State.., Heads.., Commands.., End
+//! stream   Begin, State.., Heads.., Archived?, Commands.., End
 //! chunk    version (1), number from 0 (varint), kind (1), content, BLAKE3 of all before (first 16)
 //! ```
 
@@ -20,6 +20,7 @@ const STATE: u8 = 1;
 const HEADS: u8 = 2;
 const COMMANDS: u8 = 3;
 const END: u8 = 4;
+const ARCHIVED: u8 = 5;
 
 /// One part of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub enum Chunk {
     State(Bytes),
     /// Next streams, by name.
     Heads(Vec<(String, StoredHead)>),
+    /// Parts in the archive that have the first commands. Only another node of the region gets it.
+    Archived(Bytes),
     /// Next commands, in regional order.
     Commands(Vec<Command>),
     /// The last chunk.
@@ -60,6 +63,10 @@ impl Chunk {
                     head.encode(&mut out);
                 }
             }
+            Self::Archived(bytes) => {
+                out.put_byte(ARCHIVED);
+                out.put(bytes);
+            }
             Self::Commands(commands) => {
                 out.put_byte(COMMANDS);
                 commands.iter().for_each(|command| out.put_slice_with_len(&command.encode()));
@@ -85,6 +92,7 @@ impl Chunk {
             BEGIN => Self::Begin { state_bytes: reader.varint("size of the state")? },
             STATE => Self::State(reader.rest()),
             HEADS => Self::Heads(decode_heads(&reader.rest())?),
+            ARCHIVED => Self::Archived(reader.rest()),
             COMMANDS => Self::Commands(decode_commands(&mut reader)?),
             END => Self::End,
             _ => return Err(SnapshotError::Invalid { what: "a chunk is of an unknown kind" }),

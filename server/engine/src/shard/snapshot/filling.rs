@@ -79,6 +79,7 @@ impl Filling {
 
 impl SnapshotSink for Filling {
     fn push(&mut self, chunk: Bytes) -> Result<(), SnapshotFailed> {
+        self.intake.is_from_node = true;
         Ok(Self::push(self, chunk)?)
     }
 

@@ -23,6 +23,8 @@ pub(super) struct Intake {
     number: u64,
     stage: Stage,
     store: Store,
+    /// True if the stream is from another node of the region. No other sender may name objects of the archive.
+    pub(super) is_from_node: bool,
 }
 
 /// The chunks that may come next.
@@ -44,7 +46,7 @@ pub(super) struct Kept {
 impl Intake {
     pub(super) fn new(disk: Arc<dyn Disk>, config: &ShardConfig, store: Store) -> Self {
         let (dir, log_id) = (config.dir.clone(), config.log.log_id);
-        Self { disk, dir, log_id, number: 0, stage: Stage::Begin, store }
+        Self { disk, dir, log_id, number: 0, stage: Stage::Begin, store, is_from_node: false }
     }
 
     /// Stores the next chunk, and shows its commands to `see`. After an error, all further calls fail.
@@ -67,6 +69,10 @@ impl Intake {
             }
             (Stage::Content(mut arrival, writer), Chunk::Heads(heads)) => {
                 heads.iter().try_for_each(|(name, head)| arrival.push_head(name, head))?;
+                Stage::Content(arrival, writer)
+            }
+            (Stage::Content(arrival, mut writer), Chunk::Archived(parts)) if self.is_from_node => {
+                writer.leave_in_archive(parts)?;
                 Stage::Content(arrival, writer)
             }
             (Stage::Content(arrival, mut writer), Chunk::Commands(commands)) => {

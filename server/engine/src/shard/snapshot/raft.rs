@@ -46,6 +46,7 @@ fn wrapped(keys: Option<&Keys>, chunk: &Chunk) -> Result<Bytes, KeyError> {
 
 impl SnapshotSink for Sink {
     fn push(&mut self, chunk: Bytes) -> Result<(), SnapshotFailed> {
+        self.intake.is_from_node = true;
         Ok(Self::push(self, chunk)?)
     }
 

@@ -15,7 +15,7 @@ use crate::shard::{Arrived, Base};
 /// Receiver of one snapshot. The shard goes on unchanged meanwhile. Dropping it removes its files.
 pub(in crate::shard) struct Sink {
     machine: Arc<Checkpointer>,
-    intake: Intake,
+    pub(super) intake: Intake,
     missing: Missing,
 }
 

@@ -27,6 +27,8 @@ pub struct Source {
     state: Bytes,
     /// The heads, and those of them that are left.
     heads: Option<(Listing, Select)>,
+    /// Description of the parts in the archive, until it is sent.
+    archived: Option<Bytes>,
     commands: Commands,
     edit: Box<dyn FnMut(Command) -> Option<Command> + Send>,
 }
@@ -37,18 +39,21 @@ impl Shard {
     /// # Errors
     /// [`SnapshotError::Empty`].
     pub fn snapshot(&self) -> Result<Source, SnapshotError> {
-        Source::of(&self.inner.machine)
+        Ok(Source { archived: None, ..Source::of(&self.inner.machine)? })
     }
 }
 
 impl Source {
+    /// Begins a snapshot for another node of the region.
     pub(super) fn of(machine: &Checkpointer) -> Result<Self, SnapshotError> {
         let state = &machine.state;
         let captured = machine.capture(|| {
             let end = state.applied().borrow().index + 1;
-            (state.store().commands(end), state.region(Region::newest_stamp))
+            let store = state.store();
+            (store.describe_archived(), store.commands(end), state.region(Region::newest_stamp))
         });
-        let (base, listing, (commands, newest_stamp)) = captured.ok_or(SnapshotError::Empty)?;
+        let (base, listing, (archived, commands, newest_stamp)) =
+            captured.ok_or(SnapshotError::Empty)?;
         let resume = Resume { index: base.entry, bytes: base.resume.clone() };
         Ok(Self {
             entry: resume.entry()?,
@@ -57,6 +62,7 @@ impl Source {
             number: Some(0),
             state: base.encode(),
             heads: Some((listing, Select::within(""))),
+            archived,
             commands,
             edit: Box::new(Some),
         })
@@ -114,6 +120,9 @@ impl Source {
         }
         if let Some(heads) = self.read_heads() {
             return Ok(heads);
+        }
+        if let Some(archived) = self.archived.take() {
+            return Ok(Chunk::Archived(archived));
         }
         let Some(page) = self.commands.next_page(CHUNK_BYTES)? else { return Ok(Chunk::End) };
         // The state has the whole effect of the other commands.

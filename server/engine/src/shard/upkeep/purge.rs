@@ -3,7 +3,10 @@
 //! A turn takes the garbage that all regions know ([`ripe`]), estimates what is left of each part ([`survey`]), and
 //! chooses the ranges where a purge pays ([`plan`]). It copies their survivors ([`copy`]), adds a base, and switches the
 //! store. Until that switch, giving up changes nothing.
+//!
+//! With an [`archive`], only the leader copies, and all nodes switch to its parts.
 
+mod archive;
 mod copy;
 mod plan;
 mod ripe;
@@ -14,10 +17,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
+use anabranch_core::retention::Deleted;
 use anabranch_core::{Context, Region};
-use anabranch_log::store::{PreparedSnapshot, StoreError};
+use anabranch_log::archive::ManifestId;
+use anabranch_log::store::{
+    ArchiveError, Boundary, Part, PreparedSnapshot, SnapshotWriter, StoreError,
+};
 use anabranch_raft::RaftGroup;
-use anabranch_views::conflicts::{ConflictError, Conflicts};
+use anabranch_views::conflicts::{ConflictError, Conflicts, Needed};
 use anabranch_views::read::cut_within;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -27,8 +34,10 @@ use crate::shard::invariants::{Violation, store_covers};
 use crate::shard::machine::{Checkpointer, Pinned};
 use crate::shard::rest::Rest;
 use crate::shard::trusted_clock::TrustedClock;
-use copy::{Copying, Written};
-use plan::{Limits, Plan};
+use archive::Archive;
+pub(super) use archive::Waste;
+use copy::{Copying, Thinning, Written};
+use plan::{Estimate, Limits, Plan};
 use ripe::{Known, Ripening, may_purge};
 use survey::{Backoff, Survey};
 
@@ -52,6 +61,8 @@ enum Skipped {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error(transparent)]
     Violation(#[from] Violation),
 }
 
@@ -59,10 +70,10 @@ enum Skipped {
 struct Copied {
     snapshot: PreparedSnapshot,
     base: Pinned,
-    plan: Plan,
-    /// Bytes that were written for each range of the plan.
-    sizes: Vec<u64>,
+    first_live: u64,
     horizon: Context,
+    /// Ranges that this node has purged for it, each with the bytes that were written.
+    written: Vec<(Estimate, u64)>,
     dropped_events: u64,
     at: Instant,
 }
@@ -83,14 +94,16 @@ pub(in crate::shard) struct Purging {
     raft: RaftGroup,
     conflicts: Arc<Conflicts<ShardState>>,
     clock: TrustedClock,
-    after: Duration,
+    /// Age from which events may be purged; `None` if they never are.
+    after: Option<Duration>,
+    archive: Option<Archive>,
     stop: watch::Receiver<bool>,
     rest: Rest,
     progress: Progress,
 }
 
 impl Purging {
-    /// Returns `None` if the settings rule purging out.
+    /// Returns `None` if the settings allow neither purging nor an archive.
     pub(in crate::shard) fn new(
         machine: &Arc<Checkpointer>,
         raft: &RaftGroup,
@@ -99,10 +112,11 @@ impl Purging {
         stop: watch::Receiver<bool>,
     ) -> Option<Self> {
         let config = &machine.config;
-        Some(Self {
-            after: config
-                .purge_after
-                .filter(|_| config.shards == 1 && config.log.archive.is_none())?,
+        let after = config.purge_after.filter(|_| config.shards == 1);
+        let archive = Archive::of(machine);
+        (after.is_some() || archive.is_some()).then(|| Self {
+            after,
+            archive,
             machine: Arc::clone(machine),
             raft: raft.clone(),
             conflicts: Arc::clone(conflicts),
@@ -113,17 +127,22 @@ impl Purging {
         })
     }
 
-    /// Purges once, if that is allowed and pays.
-    pub(super) async fn turn(&mut self) {
+    /// Purges once, if that is allowed and pays. Returns true if the archive has more work at once.
+    pub(super) async fn turn(&mut self, waste: Waste) -> bool {
         // No snapshot is half installed under this lock.
         let steady = self
             .machine
             .upkeep
             .try_lock()
             .map(|_upkeep| self.machine.state.tally().snapshots_installed());
-        let Some(installs) = steady else { return };
-        if installs != self.progress.installs {
+        let Some(installs) = steady else { return false };
+        let is_new = installs != self.progress.installs;
+        if is_new {
             self.progress = Progress { installs, ..Progress::default() };
+        }
+        if let Some(archive) = self.archive.clone() {
+            // After an install, `waste` is of the state before it.
+            return is_new || self.archive_turn(&archive, waste).await;
         }
         match self.try_turn().await {
             Ok(()) | Err(Skipped::Interrupted) => {}
@@ -139,6 +158,7 @@ impl Purging {
                 tracing::warn!(error, "could not purge the log; a later round tries again");
             }
         }
+        false
     }
 
     async fn try_turn(&mut self) -> Result<(), Skipped> {
@@ -155,9 +175,13 @@ impl Purging {
         }
     }
 
+    /// Returns the time before which events may be purged.
+    fn ripe_before_ms(&self) -> Option<u64> {
+        Some(self.clock.unix_ms()?.saturating_sub(self.after?.as_millis() as u64))
+    }
+
     async fn plan(&mut self) -> Result<Option<(Known, Plan)>, Skipped> {
-        let Some(now_ms) = self.clock.unix_ms() else { return Ok(None) };
-        let before_ms = now_ms.saturating_sub(self.after.as_millis() as u64);
+        let Some(before_ms) = self.ripe_before_ms() else { return Ok(None) };
         let mut ends = self.machine.state.store().boundaries();
         ends.retain(|end| end.frontier.stamp.unix_ms() <= before_ms);
         if ends.is_empty() && self.machine.state.store().generation() == 0 {
@@ -166,45 +190,70 @@ impl Purging {
         let Some(known) = self.progress.ripening.take(&self.machine.state) else { return Ok(None) };
         // Garbage beyond the final cut stays, so passing it gains nothing.
         ends.retain(|end| known.final_cut.covers(&end.frontier.held()));
-        for part in self.progress.survey.begin(self.machine.state.store(), &ends, &known.garbage) {
+        let parts = self.machine.state.store().kept_parts();
+        self.sample(parts, &ends, &known).await?;
+        Ok(self.progress.survey.plan(self.limits()).map(|plan| (known, plan)))
+    }
+
+    /// Brings the survey of these parts, and of the segments with these ends, up to date.
+    async fn sample(
+        &mut self,
+        parts: Vec<Part>,
+        ends: &[Boundary],
+        known: &Known,
+    ) -> Result<(), Skipped> {
+        let store = self.machine.state.store();
+        for part in self.progress.survey.begin(store, parts, ends, &known.garbage) {
             let garbage = known.garbage.clone();
             let sampled =
                 self.step(move |machine| Ok(part.sample(machine.state.store(), &garbage)?));
             let sampled = sampled.await?;
             self.progress.survey.note(sampled);
         }
+        Ok(())
+    }
+
+    fn limits(&self) -> Limits {
         let store = self.machine.state.store();
-        let limits = Limits {
+        Limits {
             base_bytes: self.machine.state_bytes(),
             part_bytes: store.part_bytes(),
             is_one_log: store.is_one_log(),
-        };
-        Ok(self.progress.survey.plan(limits).map(|plan| (known, plan)))
+        }
     }
 
-    async fn copy(&mut self, known: Known, plan: Plan) -> Result<Copied, Skipped> {
+    /// Returns all that a copy needs to drop the garbage among the events `held`.
+    async fn thinning(&mut self, known: Known, held: Context) -> Result<Thinning, Skipped> {
         let Known { garbage, final_cut, .. } = known;
-        let deleted = garbage.deleted().clone();
-        let held = plan.held.clone();
-        let bytes = plan.surviving_bytes() + self.machine.state_bytes();
         let horizon = self
             .step(move |machine| {
-                check_room(machine, 2 * bytes)?;
                 Ok(cut_within(&machine.state, &machine.state.horizon(), &final_cut, &held)?)
             })
             .await?;
-        let needed = tokio::select! {
+        let needed = self.needed(&horizon, garbage.deleted().clone()).await?;
+        Ok(Thinning { garbage, horizon, needed })
+    }
+
+    /// Waits until the conflicts are known, and returns the deleted events that they keep.
+    async fn needed(&mut self, horizon: &Context, deleted: Deleted) -> Result<Needed, Skipped> {
+        tokio::select! {
             biased;
-            _ = self.stop.wait_for(|stop| *stop) => return Err(Skipped::Interrupted),
-            needed = self.conflicts.needed(&horizon, deleted, Instant::now() + CATCH_UP_WITHIN) => needed?,
-        };
-        let first_live = plan.first_live;
+            _ = self.stop.wait_for(|stop| *stop) => Err(Skipped::Interrupted),
+            needed = self.conflicts.needed(horizon, deleted, Instant::now() + CATCH_UP_WITHIN) => Ok(needed?),
+        }
+    }
+
+    async fn copy(&mut self, known: Known, plan: Plan) -> Result<Copied, Skipped> {
+        let bytes = plan.surviving_bytes() + self.machine.state_bytes();
+        self.work(move |machine| check_room(machine, 2 * bytes)).await?;
+        let thinning = self.thinning(known, plan.held).await?;
+        let horizon = thinning.horizon.clone();
         let ranges = plan.ranges.clone();
-        let below = horizon.clone();
         let mut copying = self
             .step(move |machine| {
-                let format = machine.state.region(Region::format);
-                Ok(Copying::begin(machine.state.store(), format, ranges, garbage, below, needed)?)
+                let store = machine.state.store();
+                let writer = store.begin_snapshot(machine.state.region(Region::format))?;
+                Ok(Copying::begin(store, writer, ranges, Some(thinning), Deleted::default()))
             })
             .await?;
         while !copying.is_done() {
@@ -219,6 +268,21 @@ impl Purging {
         }
         let Written { writer, sizes, dropped_events } =
             self.step(move |_| copying.finish()).await?;
+        let written = plan.ranges.into_iter().zip(sizes).collect();
+        Ok(Copied {
+            written,
+            dropped_events,
+            ..self.with_base(writer, horizon, plan.first_live).await?
+        })
+    }
+
+    /// Adds a base to the parts that stand for the entries before `first_live`.
+    async fn with_base(
+        &mut self,
+        writer: SnapshotWriter,
+        horizon: Context,
+        first_live: u64,
+    ) -> Result<Copied, Skipped> {
         let below = horizon.clone();
         let (base, snapshot) = self
             .work(move |machine| {
@@ -234,13 +298,25 @@ impl Purging {
             }
             self.pause(DURABLE_LOOK).await?;
         }
-        Ok(Copied { snapshot, base, plan, sizes, horizon, dropped_events, at: Instant::now() })
+        let at = Instant::now();
+        Ok(Copied {
+            snapshot,
+            base,
+            first_live,
+            horizon,
+            written: Vec::new(),
+            dropped_events: 0,
+            at,
+        })
     }
 
     async fn switch(&mut self, copied: Copied) -> Result<(), Skipped> {
-        let Copied { dropped_events, plan: Plan { first_live, .. }, .. } = copied;
-        let written = Vec::from_iter(copied.plan.ranges.iter().cloned().zip(copied.sizes.clone()));
-        let is_patient = copied.at.elapsed() < READERS_WITHIN;
+        let Copied { dropped_events, first_live, .. } = copied;
+        let written = copied.written.clone();
+        let purged_in = self.machine.state.store().purged_in();
+        // A reader that begins again downloads the whole archive again.
+        let grace = self.archive.as_ref().map_or(Duration::ZERO, |archive| archive.times.grace);
+        let is_patient = copied.at.elapsed() < READERS_WITHIN.max(grace);
         let is_sending = self.raft.is_sending_snapshot();
         self.progress.copied = self
             .work(move |machine| {
@@ -262,7 +338,13 @@ impl Purging {
             return Ok(());
         }
         self.raft.purge();
-        self.machine.state.tally().purges.fetch_add(1, Ordering::Relaxed);
+        if self.machine.state.store().purged_in() != purged_in {
+            self.machine.state.tally().purges.fetch_add(1, Ordering::Relaxed);
+        }
+        if let Some(ManifestId { branch, number, .. }) = self.machine.state.store().manifest_id() {
+            tracing::info!(first_live, branch, number, "switched to a manifest of the archive");
+            return Ok(());
+        }
         let kept_bytes: u64 = written.iter().map(|(_, bytes)| bytes).sum();
         tracing::info!(first_live, events = dropped_events, kept_bytes, "purged the log");
         written.iter().for_each(|(range, bytes)| self.progress.survey.purged(range, *bytes));

@@ -315,8 +315,8 @@ fn old_files_are_read_and_upgraded_despite_crashes_and_full_disks() {
 
 /// Returns a store whose segments are archived, and whose index files have no terms.
 fn with_old_files(archive: &Arc<crate::archive::MemoryArchive>, history: &History) -> Store {
-    let mut node = super::super::archived::Node::new(archive, history, 4_000);
-    node.move_all();
+    let mut node = super::super::archive::tests::Node::new(archive, history, 4_000);
+    node.move_as_format_3();
     let disk = &node.disk;
     files(disk, ".sum").iter().for_each(|path| disk.remove(path).unwrap());
     for path in files(disk, ".idx") {

@@ -17,7 +17,7 @@ const STEP_ROWS: usize = if cfg!(test) { 7 } else { 1000 };
 
 /// Sweep that is under way.
 pub(super) struct Sweep {
-    /// Generation of the store when the sweep began.
+    /// Last purge of the store when the sweep began.
     generation: u64,
     /// Position of the next row.
     next: u64,
@@ -38,7 +38,7 @@ impl<V: View> Follower<V> {
     /// Makes one step, if the store was purged since the last sweep.
     pub(super) fn sweep(&mut self) -> Result<Pass, PassError> {
         let encode = |generation: u64| Some(Bytes::from(generation.to_be_bytes().to_vec()));
-        let generation = self.view.store().generation();
+        let generation = self.view.store().purged_in();
         if generation == 0
             || self.walked.events() < self.done.events()
             || self.states.get(&self.keys.swept())? == encode(generation)

@@ -4,7 +4,7 @@ use anabranch_core::command::PlacedBundle;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::purge::{Garbage, Source, Thinner};
 use anabranch_core::retention::Deleted;
-use anabranch_core::{Bundle, Command, Context, EventRef, Format, Origin, Seq};
+use anabranch_core::{Bundle, Command, Context, EventRef, Origin, Region, Seq};
 use anabranch_log::store::{Commands, SnapshotWriter, Store, StoreError};
 use anabranch_views::conflicts::Needed;
 
@@ -24,15 +24,24 @@ pub(super) struct Copying {
     commands: Option<Commands>,
     thinner: Thinner,
     source: Stored,
-    writer: SnapshotWriter,
+    pub(super) writer: SnapshotWriter,
+    /// Deletions whose events may go, and those whose events become stubs in any case.
     deleted: Deleted,
+    stubbed: Deleted,
     read: Survivors,
     written: Survivors,
 }
 
+/// The events that a copy may drop.
+pub(super) struct Thinning {
+    pub garbage: Garbage,
+    pub horizon: Context,
+    pub needed: Needed,
+}
+
 struct Stored {
     store: Store,
-    needed: Needed,
+    needed: Option<Needed>,
 }
 
 impl Source for Stored {
@@ -50,7 +59,7 @@ impl Source for Stored {
     }
 
     fn is_needed(&mut self, bundle: &Bundle, event: &EventRef<'_>) -> Result<bool, StoreError> {
-        Ok(self.needed.keeps(bundle, event))
+        Ok(self.needed.as_ref().is_none_or(|needed| needed.keeps(bundle, event)))
     }
 }
 
@@ -63,26 +72,31 @@ pub(super) struct Written {
 }
 
 impl Copying {
+    /// Begins a copy that keeps every event, unless there is a `thinning`.
     pub(super) fn begin(
         store: &Store,
-        format: Format,
+        writer: SnapshotWriter,
         ranges: Vec<Estimate>,
-        garbage: Garbage,
-        horizon: Context,
-        needed: Needed,
-    ) -> Result<Self, StoreError> {
+        thinning: Option<Thinning>,
+        stubbed: Deleted,
+    ) -> Self {
+        let (garbage, horizon, needed) = match thinning {
+            Some(Thinning { garbage, horizon, needed }) => (garbage, horizon, Some(needed)),
+            None => (Garbage::of(&Region::new()), Context::new(), None),
+        };
         let cuts = Vec::from_iter(ranges.iter().map(|range| range.held.clone()));
-        Ok(Self {
+        Self {
             ranges,
             sizes: Vec::new(),
             commands: None,
             deleted: garbage.deleted().clone(),
+            stubbed,
             read: Survivors::default(),
             written: Survivors::default(),
             thinner: Thinner::new(garbage, horizon, &cuts),
             source: Stored { store: store.clone(), needed },
-            writer: store.begin_snapshot(format)?,
-        })
+            writer,
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -104,9 +118,12 @@ impl Copying {
             return Ok(());
         };
         self.commands = Some(commands);
-        for command in &page {
-            self.read.add(command, &self.deleted);
-            let kept = self.thinner.push(command, &mut self.source)?;
+        for mut command in page {
+            if !self.stubbed.frees_nothing() {
+                command.compact(&self.stubbed, &give_way);
+            }
+            self.read.add(&command, &self.deleted);
+            let kept = self.thinner.push(&command, &mut self.source)?;
             self.write(kept)?;
             give_way();
         }

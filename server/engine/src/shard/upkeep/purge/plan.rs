@@ -3,11 +3,14 @@
 use std::ops::Range;
 
 use anabranch_core::Context;
+use anabranch_log::store::Urgency;
 
 /// A purge must gain at least one byte in so many of the base that it writes.
 const BASE_SHARE: u64 = 4;
 /// A part with at most one byte in so many of a full one joins any new neighbour.
 const TINY_SHARE: u64 = 64;
+/// Number of full parts after which a manifest takes no further new history, and no further rewrites.
+const BATCH_PARTS: u64 = 16;
 
 /// Estimate for a part or a segment, or for several in a row. Sizes are without compression.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -51,6 +54,15 @@ pub(super) struct Limits {
     pub is_one_log: bool,
 }
 
+/// A part or a segment that the leader may write into the archive.
+#[derive(Debug, Clone)]
+pub(super) struct Candidate {
+    pub estimate: Estimate,
+    pub urgency: Urgency,
+    /// True if it is on the disk and old enough, or in the archive with enough deleted payloads.
+    pub is_due: bool,
+}
+
 /// A purge that pays.
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -72,6 +84,42 @@ impl Plan {
             return None;
         }
         take_small_neighbours(&all, &mut is_taken, limits.part_bytes);
+        Self::of_taken(all, is_taken)
+    }
+
+    /// Takes a batch of the rewrites that are due or pay, and a batch of the oldest history on the disk.
+    pub(super) fn of_archive(candidates: Vec<Candidate>, limits: Limits) -> Option<Self> {
+        let gain: u64 = candidates.iter().map(|one| one.estimate.gain()).sum();
+        let pays = gain > limits.base_bytes / BASE_SHARE;
+        let required = candidates.iter().rposition(|one| one.urgency == Urgency::Now);
+        let batch = BATCH_PARTS * limits.part_bytes;
+        let (mut rewritten, mut moved) = (0, 0);
+        let mut all = Vec::new();
+        let mut is_taken = Vec::new();
+        for (nth, Candidate { estimate, urgency, is_due }) in candidates.into_iter().enumerate() {
+            let (takes, bytes) = match urgency {
+                Urgency::Now => (true, &mut moved),
+                Urgency::WhenOld if Some(nth) < required || (is_due && moved < batch) => {
+                    (true, &mut moved)
+                }
+                // The archive has no holes.
+                Urgency::WhenOld => break,
+                Urgency::Soon => (rewritten < batch, &mut rewritten),
+                Urgency::None => {
+                    ((is_due || (pays && estimate.gain() > 0)) && rewritten < batch, &mut rewritten)
+                }
+            };
+            *bytes += if takes { estimate.bytes } else { 0 };
+            is_taken.push(takes);
+            all.push(estimate);
+        }
+        // Only tiny neighbours join. A part that is uploaded again takes its room twice for a while.
+        let sizes = all.iter().map(|one| Estimate { surviving_bytes: 0, ..one.clone() });
+        take_small_neighbours(&Vec::from_iter(sizes), &mut is_taken, limits.part_bytes);
+        Self::of_taken(all, is_taken).filter(|plan| !plan.ranges.is_empty())
+    }
+
+    fn of_taken(all: Vec<Estimate>, is_taken: Vec<bool>) -> Option<Self> {
         let Estimate { end_entry: first_live, held, .. } = all.last()?.clone();
         let all = Vec::from_iter(all.into_iter().zip(is_taken));
         let runs = all.chunk_by(|one, next| one.1 == next.1).filter(|run| run[0].1);
@@ -184,6 +232,33 @@ mod tests {
         assert_eq!(planned(&[(150, 150)], &[0], limits), []);
         assert_eq!(planned(&[(150, 150)], &[0, 0], limits), [(0, 3)]);
         assert_eq!(planned(&[(150, 10)], &[100], limits), [(0, 1)]);
+    }
+
+    #[test]
+    fn the_archive_takes_batches_without_holes_and_all_that_it_must() {
+        use Urgency::{Now, Soon, WhenOld};
+        let planned = |all: &[(Urgency, bool, u64)]| {
+            let candidates = (0..).zip(all).map(|(nth, &(urgency, is_due, left))| Candidate {
+                estimate: estimate(nth, 1, (128, left)),
+                urgency,
+                is_due,
+            });
+            let ranges = Plan::of_archive(candidates.collect(), LIMITS).map(|plan| plan.ranges);
+            Vec::from_iter(
+                ranges.iter().flatten().map(Estimate::positions).map(|it| (it.start, it.end)),
+            )
+        };
+        let [kept, wasteful, expired] = [(false, 128), (true, 128), (false, 0)]
+            .map(|(is_due, left)| (Urgency::None, is_due, left));
+        let [young, old] = [false, true].map(|is_due| (WhenOld, is_due, 128));
+        assert_eq!(planned(&[kept, young, old]), []);
+        assert_eq!(
+            planned(&[wasteful, kept, expired, kept, old, young, old]),
+            [(0, 1), (2, 3), (4, 5)]
+        );
+        assert_eq!(planned(&[kept, young, (Now, false, 128), young]), [(1, 3)]);
+        assert_eq!(planned(&[[(Soon, false, 128); 20], [old; 20]].concat()), [(0, 16), (20, 36)]);
+        assert_eq!(planned(&[(Now, false, 128); 20]), [(0, 20)]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use anabranch_core::command::PlacedBundle;
 use anabranch_core::purge::Garbage;
 use anabranch_core::{Command, Context};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{Boundary, Store, StoreError};
+use anabranch_log::store::{Boundary, Part, Store, StoreError};
 
 use super::plan::{Estimate, Limits, Plan};
 
@@ -19,6 +19,8 @@ const SAMPLES: u64 = 16;
 const LOG_SAMPLES: u64 = 128;
 /// Bytes of a record beside its bundle, roughly.
 const RECORD_BYTES: usize = 48;
+/// Most parts in the archive that one round samples.
+const ARCHIVED_MAX: usize = 32;
 /// Longest wait, in rounds.
 const ROUNDS_MAX: u32 = 1024;
 
@@ -49,6 +51,12 @@ enum Key {
     Segment { end_entry: u64 },
 }
 
+impl Key {
+    fn of(part: &Part) -> Self {
+        Self::Part { position: part.positions().start, generation: part.generation }
+    }
+}
+
 /// A part or a segment.
 #[derive(Debug, Clone)]
 pub(super) struct Sampled {
@@ -56,6 +64,7 @@ pub(super) struct Sampled {
     estimate: Estimate,
     /// Places of a part's commands among all kept ones.
     commands: Range<u64>,
+    is_archived: bool,
     /// Number of events that the region held at the last sample.
     sampled_at: Option<u64>,
     backoff: Backoff,
@@ -69,18 +78,21 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Begins a round over the parts, and the segments with these ends. Returns those to sample.
+    /// Begins a round over these parts, and the segments with these ends. Returns those to sample.
     pub(super) fn begin(
         &mut self,
         store: &Store,
+        parts: Vec<Part>,
         ends: &[Boundary],
         garbage: &Garbage,
     ) -> Vec<Sampled> {
         let first_live = store.first_live();
-        let parts = store.kept_parts().into_iter().map(|part| {
-            let key = Key::Part { position: part.positions().start, generation: part.generation };
+        let parts = parts.into_iter().map(|part| {
             let estimate = unsampled(part.held(), first_live, part.plain_bytes);
-            Sampled::new(key, estimate, part.commands)
+            Sampled {
+                is_archived: part.is_archived(),
+                ..Sampled::new(Key::of(&part), estimate, part.commands)
+            }
         });
         let mut start = store.snapshot().map(|snapshot| snapshot.held()).unwrap_or_default();
         let segments = ends.iter().filter(|end| end.entry > first_live).map(|end| {
@@ -106,13 +118,27 @@ impl Survey {
                 one.backoff = *backoff;
             }
             if one.backoff.pass_round() && one.sampled_at != Some(events) {
-                one.backoff.lengthen();
-                due.push(Sampled { sampled_at: Some(events), ..one });
+                due.push(one);
             } else {
                 self.note(one);
             }
         }
+        // Each sample of the archive is a request. The parts that have waited longest go first.
+        due.sort_by_key(|one| one.is_archived.then_some(one.sampled_at));
+        let local = due.partition_point(|one| !one.is_archived);
+        due.split_off(due.len().min(local + ARCHIVED_MAX))
+            .into_iter()
+            .for_each(|one| self.note(one));
+        for one in &mut due {
+            one.backoff.lengthen();
+            one.sampled_at = Some(events);
+        }
         due
+    }
+
+    /// Returns the estimate for a part, if it has one.
+    pub(super) fn estimate_of(&self, part: &Part) -> Option<&Estimate> {
+        Some(&self.known.get(&Key::of(part))?.estimate)
     }
 
     pub(super) fn note(&mut self, one: Sampled) {
@@ -146,13 +172,20 @@ impl Survey {
     }
 }
 
-fn unsampled(held: Range<Context>, end_entry: u64, bytes: u64) -> Estimate {
+pub(super) fn unsampled(held: Range<Context>, end_entry: u64, bytes: u64) -> Estimate {
     Estimate { held, end_entry, bytes, surviving_bytes: bytes, has_garbage: false }
 }
 
 impl Sampled {
     fn new(key: Key, estimate: Estimate, commands: Range<u64>) -> Self {
-        Self { key, estimate, commands, sampled_at: None, backoff: Backoff::default() }
+        Self {
+            key,
+            estimate,
+            commands,
+            is_archived: false,
+            sampled_at: None,
+            backoff: Backoff::default(),
+        }
     }
 
     /// Reads some bundles, and estimates the bytes that a purge would copy.

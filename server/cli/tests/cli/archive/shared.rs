@@ -1,0 +1,202 @@
+//! The archive of a region whose nodes are replaced, recovered, copied and restored.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anabranch_client::event;
+use anabranch_server::config::{Config, Size, Span};
+
+use super::holds;
+use crate::backup::{begins_with, destroy, edit_config, roll_back, save_disk};
+use crate::groups::client;
+use crate::lifecycle::{at, try_at};
+use crate::region::{Region, eventually, one_region};
+
+/// Gives a node small segments, and an archive that takes them at once. Returns that archive.
+fn tier(node: &Region, dir: &Path, edit: impl FnOnce(&mut Config)) -> PathBuf {
+    let archive = dir.join("archive");
+    std::fs::create_dir_all(&archive).unwrap();
+    let mut config = Config::read(node.config().as_ref()).unwrap();
+    config.log.segment_size = Size(64 * 1024);
+    config.log.compact_every = Span::millis(100);
+    config.log.purge_after = Span::millis(0);
+    // A busy machine must not cause elections.
+    config.raft.election_min = Span::millis(1_000);
+    config.raft.election_max = Span::millis(2_000);
+    edit(&mut config);
+    edit_config(node, |_| config.to_toml());
+    node.configure(&format!("archive = {{ to = {archive:?}, after = \"0s\" }}"));
+    archive
+}
+
+/// Fills one segment for each text, in a stream of that name.
+async fn fill(node: &Region, texts: &[&str]) {
+    eventually("the region serves", || try_at(node, "health").is_ok());
+    let client = client("eu", node);
+    for text in texts {
+        let events = vec![event("Noted").payload(text.repeat(600 / text.len()) + "!"); 120];
+        client.append(format!("{text}-1"), events).await.unwrap();
+    }
+}
+
+fn bytes_in(path: &Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(files) => files.flatten().map(|file| bytes_in(&file.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
+}
+
+fn has_in_snapshot(node: &Region, text: &str) -> bool {
+    holds(&node.data().join("shard-0/snapshot"), text)
+}
+
+fn has_moved(node: &Region, text: &str) -> bool {
+    !crate::deleting::is_in_log(node, text) && !has_in_snapshot(node, text)
+}
+
+#[tokio::test]
+async fn purged_events_leave_the_archive_and_a_new_node_stores_none_of_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes: [Region; 4] = Region::nodes(dir.path());
+    let [archive, ..] = nodes.each_ref().map(|node| tier(node, dir.path(), |_| ()));
+    nodes[..3].iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
+    fill(&nodes[0], &[&["kept"][..], &["gone"; 30], &["newer", "newest", "last"]].concat()).await;
+    for node in &nodes[..3] {
+        eventually("the old events have moved", || has_moved(node, "gone!"));
+    }
+    let full = bytes_in(&archive);
+    let indexed = bytes_in(&nodes[0].data().join("shard-0/snapshot"));
+
+    // A node that is away keeps the replaced objects from being removed.
+    nodes[2].kill();
+    eventually("it deletes", || try_at(&nodes[0], "delete gone-1").is_ok());
+    eventually("the parts are replaced", || {
+        bytes_in(&nodes[0].data().join("shard-0/snapshot")) < indexed / 2
+    });
+    std::thread::sleep(Duration::from_secs(1));
+    assert!(holds(&archive, "gone!"));
+    nodes[2].spawn(crate::anabranch::<&str>([]));
+    eventually("the archive shrinks", || {
+        !holds(&archive, "gone!") && bytes_in(&archive) < full / 4
+    });
+
+    let events = at(&nodes[0], "read --all");
+    nodes[3].spawn(crate::anabranch::<&str>([]));
+    eventually("node 4 votes", || try_at(&nodes[0], "members --voters 1,2,3,4").is_ok());
+    assert!(has_moved(&nodes[3], "kept!"));
+    begins_with(&nodes[3], "regional", &events);
+    at(&nodes[3], "archive verify --from-node 4");
+}
+
+#[tokio::test]
+async fn a_recovered_region_copies_its_parts_and_leaves_those_of_its_former_life() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    eu.start();
+    fill(&eu, &["secret", "public", "newer", "newest"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "public!"));
+    let mut lives = std::fs::read_dir(archive.join("eu")).unwrap().flatten();
+    let former = lives.find(|it| it.path().is_dir()).unwrap().path();
+    eu.stop();
+    at(&eu, "recover --as installation");
+    eu.start();
+    let lives = || std::fs::read_dir(archive.join("eu")).unwrap().flatten().map(|it| it.path());
+    let is_new = |life: &PathBuf| *life != former && life.join("shard-0/0/manifests").exists();
+    eventually("the new life has a manifest", || lives().any(|life| is_new(&life)));
+    let new = lives().find(is_new).unwrap();
+    eventually("it deletes", || try_at(&eu, "delete secret-1").is_ok());
+    let events = at(&eu, "read --all");
+    eventually("the deleted bytes leave the new life", || !holds(&new, "secret!"));
+    assert!(holds(&former, "secret!") && former.join("shard-0/0/forked").exists());
+    std::fs::remove_dir_all(former).unwrap();
+    at(&eu, "archive verify");
+    eu.kill();
+    eu.start();
+    begins_with(&eu, "regional", &events);
+}
+
+#[tokio::test]
+async fn older_disks_leave_the_branch_that_their_lost_future_has_written() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |config| config.log.purge_after = Span::millis(3_600_000));
+    eu.start();
+    fill(&eu, &["first", "second", "third"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eu.stop();
+    save_disk(&eu);
+    eu.start();
+    fill(&eu, &["lost", "later", "latest"]).await;
+    eventually("the future has moved", || holds(&archive, "lost!"));
+    roll_back(&mut eu);
+    eu.start();
+    fill(&eu, &["other", "newer", "newest"]).await;
+    let events = at(&eu, "read --all");
+    eventually("the new history has moved", || has_moved(&eu, "other!"));
+    eu.kill();
+    eu.start();
+    begins_with(&eu, "regional", &events);
+    assert!(events.contains("first-1") && !events.contains("lost-1"));
+}
+
+#[tokio::test]
+async fn a_lost_object_keeps_no_newer_segment_on_the_disk() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    eu.start();
+    fill(&eu, &["first", "second", "third"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eu.stop();
+    let mut lives = std::fs::read_dir(archive.join("eu")).unwrap().flatten();
+    let parts = lives.find(|it| it.path().is_dir()).unwrap().path().join("shard-0/0/parts-000000");
+    // The parts of an earlier incarnation are due to be copied.
+    at(&eu, "recover --as installation");
+    std::fs::remove_dir_all(parts).unwrap();
+    eu.start();
+    fill(&eu, &["fourth", "newer", "newest"]).await;
+    eventually("newer events have moved", || has_moved(&eu, "fourth!"));
+    assert!(at(&eu, "status").contains("it is missing"));
+    let read = client("eu", &eu).read_stream("first-1").timeout(Duration::from_secs(2));
+    let error = anyhow::Error::from(read.collect().await.unwrap_err());
+    assert!(format!("{error:#}").contains("it is missing"), "{error:#}");
+}
+
+#[tokio::test]
+async fn shards_are_archived_replaced_backed_up_and_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup").display().to_string();
+    let mut nodes: [Region; 3] = Region::nodes(dir.path());
+    for node in &mut nodes {
+        tier(node, dir.path(), |config| config.shards = 2);
+        node.spawn(crate::anabranch::<&str>([]));
+    }
+    eventually("the region serves", || try_at(&nodes[0], "health").is_ok());
+    let client = client("eu", &nodes[0]);
+    for nth in 0..24 {
+        let events = vec![event("Noted").payload("x".repeat(7_000)); 10];
+        client.append(format!("note-{nth}"), events).await.unwrap();
+    }
+    let has_snapshots = |node: &Region| {
+        (0..2).all(|shard| node.data().join(format!("shard-{shard}/snapshot/copy")).exists())
+    };
+    nodes.iter().for_each(|node| eventually("both shards have moved", || has_snapshots(node)));
+    let counts =
+        |node: &Region| try_at(node, "read --all --order global").map(|it| it.lines().count());
+    eventually("all events are final", || counts(&nodes[0]) == Ok(240));
+
+    destroy(&mut nodes[2]);
+    nodes[2].spawn(crate::anabranch::<&str>([]));
+    eventually("the node is back", || has_snapshots(&nodes[2]) && counts(&nodes[2]) == Ok(240));
+
+    eventually("it is copied", || try_at(&nodes[0], &format!("backup create {backup}")).is_ok());
+    nodes.iter_mut().for_each(destroy);
+    std::fs::remove_dir_all(dir.path().join("archive/eu")).unwrap();
+    at(&nodes[0], &format!("restore {backup} --as installation"));
+    nodes.iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
+    eventually("all vote", || try_at(&nodes[0], "members --voters 1,2,3").is_ok());
+    for node in &nodes {
+        eventually("all is back", || has_snapshots(node) && counts(node).is_ok_and(|it| it >= 240));
+    }
+}

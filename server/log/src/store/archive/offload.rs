@@ -1,0 +1,238 @@
+//! Puts the parts of the archive in the place of a store's own copy of their positions.
+//!
+//! Nodes end their segments at different entries. So the rest of the segment in which the archive ends becomes a part on
+//! the disk, until a later manifest covers that too.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use anabranch_core::codec::{DecodeError, Reader};
+use anabranch_core::{Command, Format};
+use bytes::Bytes;
+
+use super::Published;
+use crate::disk::OpenMode;
+use crate::store::manifest::{Archived, Manifest, Part, decode_parts, encode_parts};
+use crate::store::snapshot::failed;
+use crate::store::{Commands, SnapshotWriter, Store, StoreError};
+
+/// Bytes that one step reads from the log.
+const STEP_BYTES: usize = 128 * 1024;
+
+/// Relation of a new generation to the archive.
+pub(in crate::store) enum Sharing {
+    /// Its parts stay on the disk.
+    None,
+    /// Its parts are for the archive. The ids of their objects are made from these bytes.
+    Upload { random: u128 },
+    /// Its first parts are those of a manifest. `left` has those that it has not reached yet.
+    Follow { head: Archived, left: VecDeque<Part>, is_same_series: bool, has_purged: bool },
+}
+
+impl Sharing {
+    /// Returns the id of the object for a new part.
+    pub(in crate::store) fn id_at(&self, position: u64) -> Option<[u8; 16]> {
+        let Self::Upload { random } = self else { return None };
+        Some((random ^ u128::from(position)).to_le_bytes())
+    }
+
+    /// Returns true if the archive has the next command.
+    pub(in crate::store) fn has_next(&self) -> bool {
+        matches!(self, Self::Follow { left, .. } if !left.is_empty())
+    }
+}
+
+/// Reason why a store cannot use a manifest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The store has gaps or archived parts beyond its end. Only a later manifest can fit.
+    Ahead,
+    /// Entries that would leave the log have no index file yet, or must still stay.
+    Entries,
+}
+
+/// A generation with the parts of a manifest that is being written, in small steps.
+pub struct Offload {
+    writer: SnapshotWriter,
+    /// Position at which the manifest ends.
+    end: u64,
+    /// Commands from there, or from earlier, to the end of their segment or part.
+    rest: Option<Commands>,
+    first_live: u64,
+}
+
+impl Store {
+    /// Begins to follow a manifest that a [`look`](super::Archiver::look) has found. The entries from `first_needed` on
+    /// stay in the log.
+    ///
+    /// # Errors
+    /// [`StoreError`], as for all steps.
+    pub fn offload(
+        &self,
+        published: &Published,
+        first_needed: u64,
+    ) -> Result<Result<Offload, Obstacle>, StoreError> {
+        let end = published.end().next_position;
+        let own = self.kept_parts();
+        let archived = own.iter().rfind(|part| part.is_archived());
+        let archived_end = archived.map(|part| part.held().end).unwrap_or_default();
+        if !published.end().held().covers(&self.purged()) || end < archived_end.events() {
+            return Ok(Err(Obstacle::Ahead));
+        }
+        let (first_live, rest) = match own.iter().find(|part| end <= part.positions().end) {
+            Some(part) => {
+                let rest = || self.commands_within(&part.positions(), self.first_live());
+                (self.first_live(), (end < part.positions().end).then(rest))
+            }
+            None => match self.live_rest(end)? {
+                Some((first_live, rest)) if first_live <= first_needed => (first_live, rest),
+                _ => return Ok(Err(Obstacle::Entries)),
+            },
+        };
+        let head = published.head.clone();
+        let before = self.parts().manifest().and_then(|manifest| manifest.archived.clone());
+        let before = before.filter(|it| it.id.has_branch_of(&head.id) && it.series == head.series);
+        let before = before.filter(|_| archived_end.covers(&self.purged()));
+        let mut writer = self.begin_snapshot(Format::NEWEST)?;
+        writer.purged = published.purged.clone();
+        writer.sharing = Sharing::Follow {
+            left: published.parts.iter().cloned().collect(),
+            is_same_series: before.is_some(),
+            has_purged: !published.purged.is_empty()
+                && before.is_none_or(|before| before.purged_in != head.purged_in),
+            head,
+        };
+        Ok(Ok(Offload { writer, end, rest, first_live }))
+    }
+
+    /// Returns the first boundary from `position` on, and the commands of the segment before it if they reach further.
+    fn live_rest(&self, position: u64) -> Result<Option<(u64, Option<Commands>)>, StoreError> {
+        self.seal_applied()?;
+        let boundaries = self.boundaries();
+        let nth = boundaries.partition_point(|end| end.frontier.next_position < position);
+        let Some(end) = boundaries.get(nth) else {
+            // In an idle log, that segment would never fill.
+            let log = &self.shared.live.log;
+            let open = log.segments_from(self.index().sealed_end()).next().filter(|it| !it.sealed);
+            open.into_iter().for_each(|open| log.seal(open.first_index));
+            return Ok(None);
+        };
+        let rest = || self.live_commands(boundaries[..nth].last(), end.entry);
+        Ok(Some((end.entry, (position < end.frontier.next_position).then(rest))))
+    }
+
+    /// Returns the description of the parts in the archive, for [`SnapshotWriter::leave_in_archive`] on another node of
+    /// the region.
+    pub fn describe_archived(&self) -> Option<Bytes> {
+        let parts = self.parts();
+        let manifest = parts.manifest()?;
+        let mut out = Vec::new();
+        manifest.archived.as_ref()?.encode(&mut out);
+        encode_parts(manifest.archived_parts(), &mut out);
+        Some(out.into())
+    }
+}
+
+impl Offload {
+    /// Returns the first entry that stays in the log.
+    pub fn first_live(&self) -> u64 {
+        self.first_live
+    }
+
+    /// Downloads one index file, or copies a few commands. Returns false if nothing was left to do.
+    pub fn step(&mut self) -> Result<bool, StoreError> {
+        let writer = &mut self.writer;
+        let own = writer.draft.store.snapshot();
+        while let Sharing::Follow { left, .. } = &mut writer.sharing
+            && let Some(part) = left.pop_front()
+        {
+            writer.frontier = Arc::unwrap_or_clone(part.end.clone());
+            let held = own.as_ref().and_then(|own| own.manifest()?.part_at(part.entries().start));
+            match held.filter(|held| held.object == part.object) {
+                Some(held) => writer.written.push(held.clone()),
+                None => return writer.take_archived(part).map(|()| true),
+            }
+        }
+        let page = self.rest.as_mut().map(|rest| rest.next_page(STEP_BYTES)).transpose()?;
+        let Some(page) = page.flatten() else { return Ok(false) };
+        let mut beyond = page.into_iter().filter_map(|command| cut(command, self.end));
+        beyond.try_for_each(|command| writer.push(&command)).map(|()| true)
+    }
+
+    /// Returns the writer, for [`finish_purge`](SnapshotWriter::finish_purge).
+    pub fn into_writer(self) -> SnapshotWriter {
+        self.writer
+    }
+}
+
+/// Returns what a command has from position `start` on. A kept import may begin with gaps from before it.
+fn cut(mut command: Command, start: u64) -> Option<Command> {
+    if let Command::Import { position, bundles, .. } = &mut command {
+        while *position < start && !bundles.is_empty() {
+            *position += bundles.remove(0).events();
+        }
+    }
+    let is_beyond = command.position().is_some_and(|position| start <= position);
+    is_beyond.then_some(command)
+}
+
+impl SnapshotWriter {
+    /// Takes the result of [`Store::describe_archived`], before the first command. The commands of these parts are then
+    /// checked, but not stored. Does nothing if this store has no archive.
+    ///
+    /// # Errors
+    /// The description cannot be decoded, or comes too late.
+    pub fn leave_in_archive(&mut self, description: Bytes) -> Result<(), DecodeError> {
+        let mut reader = Reader::new(description);
+        let head = Archived::decode(&mut reader)?;
+        let left = VecDeque::from(decode_parts(&mut reader)?);
+        let position = self.frontier.next_position;
+        if position > 0 || left.is_empty() || !left.iter().all(Part::is_archived) {
+            return Err(DecodeError::Invalid { what: "start of archived parts", value: position });
+        }
+        if self.draft.store.shared.live.log.archive().is_some() {
+            self.sharing = Sharing::Follow { head, left, is_same_series: false, has_purged: true };
+        }
+        Ok(())
+    }
+
+    /// Takes the next part of the archive, if the commands have reached its end.
+    pub(in crate::store) fn take_reached(&mut self) -> Result<(), StoreError> {
+        let Sharing::Follow { left, .. } = &mut self.sharing else { return Ok(()) };
+        let position = self.frontier.next_position;
+        match left.pop_front_if(|part| part.positions().end <= position) {
+            Some(part) if *part.end == self.frontier => self.take_archived(part),
+            Some(_) => Err(self.discontinuous()),
+            None => Ok(()),
+        }
+    }
+
+    /// Adds a part of the archive, and downloads its index file. A reader rebuilds that if it is damaged.
+    fn take_archived(&mut self, part: Part) -> Result<(), StoreError> {
+        let shared = &self.draft.store.shared;
+        let archive = shared.live.log.archive().ok_or(StoreError::NoArchive)?;
+        let object = part.object.as_ref().expect("a manifest in the archive has only objects");
+        let index = object.read(&*archive.store, part.bytes..object.bytes).map_err(|source| {
+            crate::ReadError::Archive { object: object.name(), source: source.into() }
+        })?;
+        let part = Part { generation: self.draft.generation, ..part };
+        let path = shared.folder.path_of(&part).with_extension("idx");
+        let file = shared.disk.open(&path, OpenMode::CreateNew).map_err(failed)?;
+        file.write_all_at(0, &[&index]).and_then(|()| file.sync()).map_err(failed)?;
+        self.written.push(part);
+        Ok(())
+    }
+
+    /// Notes in the new manifest what this generation has changed.
+    pub(in crate::store) fn described(&self, mut manifest: Manifest) -> Manifest {
+        let generation = self.draft.generation;
+        let Sharing::Follow { head, is_same_series, has_purged, .. } = &self.sharing else {
+            manifest.purged_in = generation;
+            return manifest;
+        };
+        manifest.archived = Some(head.clone());
+        manifest.series = if *is_same_series { manifest.series } else { generation };
+        manifest.purged_in = if *has_purged { generation } else { self.draft.store.purged_in() };
+        manifest
+    }
+}

@@ -1,0 +1,173 @@
+//! Uploads new parts, and creates the manifest that names them.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use anabranch_core::Context;
+use anabranch_core::format::Format;
+use anabranch_core::planted::{self, Bug};
+use bytes::Bytes;
+
+use super::published::{Published, Replaced};
+use super::{ArchiveError, Archiver, Found, Sharing, Urgency};
+use crate::archive::part::{PartObject, file_with};
+use crate::disk::{Disk, OpenMode};
+use crate::store::manifest::{Archived, Part};
+use crate::store::records::{blocks_in, segment_id};
+use crate::store::snapshot::failed;
+use crate::store::{SnapshotWriter, StoreError};
+
+/// Bytes of records that the check of a new part holds at a time.
+const CHECK_BYTES: usize = 1 << 20;
+
+impl Archiver {
+    /// Begins the parts for the next manifest. `random` makes their names unique.
+    ///
+    /// # Errors
+    /// [`ArchiveError`], as for all steps.
+    pub fn begin(&mut self, random: u128) -> Result<SnapshotWriter, ArchiveError> {
+        while let Some(object) = self.unpublished.last() {
+            self.archive.store.remove(object)?;
+            self.unpublished.pop();
+        }
+        let mut writer = self.store.begin_snapshot(Format::NEWEST)?;
+        writer.sharing = Sharing::Upload { random };
+        Ok(writer)
+    }
+
+    /// Moves the finished parts of a writer from the disk to the archive, and reads them back.
+    pub fn upload(
+        &mut self,
+        found: &Found,
+        writer: &mut SnapshotWriter,
+    ) -> Result<(), ArchiveError> {
+        let shared = &self.store.shared;
+        for part in writer.written.iter_mut().filter(|part| !part.is_archived()) {
+            let id = writer.sharing.id_at(part.positions().start).expect("the archiver began it");
+            let segment = shared.folder.path_of(part);
+            let files = [segment.with_extension("idx"), segment];
+            let mut content = Vec::new();
+            for file in files.iter().rev() {
+                append(&*shared.disk, file, &mut content).map_err(failed)?;
+            }
+            let content = Bytes::from(content);
+            check_records(part, id, content.clone())?;
+            let object = PartObject::of(found.next.clone(), id, &content);
+            self.unpublished.push(object.name());
+            self.archive.store.create(&object.name(), content)?;
+            object.check(&*self.archive.store)?;
+            part.object = Some(Arc::new(object));
+            files.iter().try_for_each(|file| shared.disk.remove(file)).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Creates the manifest in which the writer's parts replace those of the store, unless another node has created one
+    /// with that number. `horizon` covers all gaps, and `has_purged` is true if the writer got new ones. The store is
+    /// unchanged: the next [`look`](Self::look) finds the manifest.
+    pub fn publish(
+        &mut self,
+        found: &Found,
+        mut writer: SnapshotWriter,
+        horizon: Context,
+        has_purged: bool,
+        now_ms: u64,
+    ) -> Result<(), ArchiveError> {
+        writer.end_range()?;
+        self.upload(found, &mut writer)?;
+        let published = Published { horizon, ..self.describe(found, &writer, has_purged, now_ms)? };
+        // The archive may have been unmounted for a moment, while one of the objects was written.
+        for object in writer.written.iter().filter_map(|part| part.object.as_ref()) {
+            object.look_for(&*self.archive.store)?;
+        }
+        self.check(&found.next.life)?;
+        // A write that fails may still have taken effect.
+        self.unpublished.clear();
+        let (name, bytes) = (found.next.name(), published.encode());
+        if planted::is(Bug::ManifestOverwritten) {
+            return Ok(self.archive.store.replace(&name, bytes)?);
+        }
+        Ok(self.archive.store.create(&name, bytes)?)
+    }
+
+    fn describe(
+        &self,
+        found: &Found,
+        writer: &SnapshotWriter,
+        has_purged: bool,
+        now_ms: u64,
+    ) -> Result<Published, StoreError> {
+        let store = &self.store;
+        if store.generation() != writer.follows {
+            return Err(StoreError::Superseded);
+        }
+        let all = store.manifest_with(&writer.written, writer.draft.generation)?;
+        let is_new = |part: &Part| part.generation == writer.draft.generation;
+        let urgency = found.urgency(store);
+        let count = all.parts().iter().take_while(|part| part.is_archived()).count();
+        let (parts, local) = all.parts().split_at(count);
+        if parts.is_empty()
+            || local.iter().any(Part::is_archived)
+            || all.parts().iter().any(|part| !is_new(part) && urgency(part) == Urgency::Now)
+        {
+            return Err(writer.discontinuous());
+        }
+        let mut purged = store.purged();
+        purged.merge(&writer.purged);
+        let frontier = store.frontier();
+        let entry = store.index().end_entry().saturating_sub(1);
+        let number = found.next.number;
+        // Only a store that follows the manifest before knows that no event comes back.
+        let before = found.newest.as_deref();
+        let followed = before.filter(|it| store.manifest_id().as_ref() == Some(it.id()));
+        let followed = followed.filter(|it| it.end().held().covers(&store.purged()));
+        let mut published = Published {
+            head: Archived {
+                id: found.next.clone(),
+                series: followed.map_or(number, |it| it.head.series),
+                purged_in: followed.filter(|_| !has_purged).map_or(number, |it| it.head.purged_in),
+            },
+            last: store.id_of(entry)?.ok_or(StoreError::NoCommand { entry })?,
+            frontier,
+            horizon: Context::new(),
+            purged,
+            swept: before.map_or(1, |before| self.swept.before(before)),
+            parts: parts.iter().map(|part| Part { generation: 0, ..part.clone() }).collect(),
+            replaced: Vec::new(),
+        };
+        if let Some(before) = before {
+            let waiting = before.replaced.iter().filter(|it| !self.swept.has_removed(&it.name));
+            let dropped = before.parts.iter().filter(|part| !published.names(part));
+            let own = dropped.filter_map(|part| part.object.as_ref());
+            let own = own.filter(|object| object.first_in.has_branch_of(&found.next));
+            let new = own.map(|object| Replaced { name: object.name(), number, at_ms: now_ms });
+            published.replaced = waiting.cloned().chain(new).collect();
+        }
+        Ok(published)
+    }
+}
+
+impl SnapshotWriter {
+    /// Returns true if a finished part waits for [`Archiver::upload`].
+    pub fn has_upload(&self) -> bool {
+        self.written.last().is_some_and(|part| !part.is_archived())
+    }
+}
+
+fn append(disk: &dyn Disk, path: &Path, content: &mut Vec<u8>) -> io::Result<()> {
+    let file = disk.open(path, OpenMode::Read)?;
+    let start = content.len();
+    content.resize(start + file.len()? as usize, 0);
+    file.read_exact_at(0, &mut content[start..])
+}
+
+/// Reads all records of a new part. The disk may have damaged it, and it is about to become the only copy.
+fn check_records(part: &Part, id: [u8; 16], content: Bytes) -> Result<(), StoreError> {
+    let blocks = blocks_in(Ok(Some(file_with(content))), segment_id(part, id), part.bytes)?;
+    let mut entries = part.entries();
+    while !entries.is_empty() {
+        entries.start += blocks.read(entries.clone(), CHECK_BYTES)?.len().max(1) as u64;
+    }
+    Ok(())
+}
