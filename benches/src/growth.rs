@@ -3,6 +3,8 @@
 //! A case takes one size, fills a new store, and returns figures. Its table has a column for each size and binary.
 
 mod aggregates;
+mod archive;
+mod bucket;
 mod keys;
 mod load;
 mod reads;
@@ -37,7 +39,7 @@ pub struct GrowthArgs {
     /// Line of TOML for the nodes of the first binary; can be repeated
     #[arg(long)]
     set: Vec<String>,
-    /// Bytes of each payload, except in `segments`, `survivors`, `streams`, `keys` and `history`
+    /// Bytes of each payload, except in `segments`, `survivors`, `streams`, `keys`, `history` and `archive`
     #[arg(long, default_value_t = 208)]
     payload: usize,
     /// `subscribers`: number of events in other streams
@@ -67,6 +69,9 @@ pub struct GrowthArgs {
     /// `throttle`: setting of the nodes
     #[arg(long, default_value = "500ms")]
     throttle_after: Span,
+    /// `archive`: port of an S3 server on this machine
+    #[arg(long, required_if_eq("cases", "archive"))]
+    s3_port: Option<u16>,
     /// First of the 300 ports that the nodes use
     #[arg(long, default_value_t = FIRST_PORT, value_parser = value_parser!(u16).range(1..65_000))]
     port: u16,
@@ -107,6 +112,8 @@ enum Case {
     Aggregates,
     /// Memory and time to start, by keys of subjects
     Keys,
+    /// Bucket, disk and cold reads with tiered storage, by events
+    Archive,
 }
 
 /// Measured values with their names. Each run of a case gives the same names.
@@ -135,6 +142,7 @@ impl Case {
             Self::Queries => ("queries", &[60]),
             Self::Aggregates => ("aggregates", &[1_000_000, 5_000_000]),
             Self::Keys => ("keys", &[4_000_000, 40_000_000]),
+            Self::Archive => ("events", &[200_000, 2_000_000]),
         }
     }
 
@@ -155,6 +163,7 @@ impl Case {
             Self::Queries => aggregates::queries(args, launch, size).await,
             Self::Aggregates => aggregates::many(args, launch, size).await,
             Self::Keys => keys::measure(args, launch, size).await,
+            Self::Archive => archive::measure(args, launch, size).await,
         }
     }
 }
