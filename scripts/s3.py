@@ -201,7 +201,7 @@ def scrubbed(eu: Regions) -> None:
 def slow(eu: Regions) -> None:
     """Four readers share one download. The scrub of this start adds none, because the last one has read the archive."""
     stop(eu)
-    Link.mode, Link.fetched = "slow", ()
+    Link.mode, Link.fetched = "slow", tuple[bytes, ...]()
     eu.start("eu")
     with ThreadPoolExecutor(4) as readers:
         list(readers.map(lambda _: eventually("the old event is read", lambda: holds(eu, 0)), range(4)))
