@@ -76,6 +76,7 @@ pub async fn measure(
         "bucket after all events have expired, over before".into(),
         expire(&store, &bucket, &prefix, full).await? / full,
     ));
+    bucket.stop().await;
     Ok(all)
 }
 

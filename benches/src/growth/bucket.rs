@@ -39,7 +39,7 @@ pub struct Bucket {
     server: u16,
     mode: watch::Sender<Mode>,
     counts: Arc<Counts>,
-    _task: JoinSet<()>,
+    task: JoinSet<()>,
 }
 
 impl Bucket {
@@ -56,7 +56,12 @@ impl Bucket {
                 connections.spawn(carry(node, server, modes.clone(), Arc::clone(&shared)));
             }
         });
-        Ok(Self { server, mode, counts, _task: task })
+        Ok(Self { server, mode, counts, task })
+    }
+
+    /// Returns once the port is free again.
+    pub async fn stop(mut self) {
+        self.task.shutdown().await;
     }
 
     pub fn set(&self, mode: Mode) {
