@@ -52,6 +52,20 @@ pub enum ArchiveError {
         /// Name of the object.
         object: String,
     },
+    /// The newest manifest has other bytes than those that were written.
+    #[error(
+        "manifest {object} is damaged; put it back, or replace it by an empty object to copy all parts"
+    )]
+    Damaged {
+        /// Name of the object.
+        object: String,
+    },
+    /// The newest manifest is whole, but has an unknown version.
+    #[error("a later release has written manifest {object}; upgrade this node")]
+    Unknown {
+        /// Name of the object.
+        object: String,
+    },
     /// Older releases cannot read parts.
     #[error("the upgrade is not finalized; run `anabranch upgrade finalize`")]
     Unfinalized,
@@ -224,13 +238,14 @@ impl Archiver {
         Ok(known.with_number(last))
     }
 
-    /// Returns a manifest, unless it is empty or damaged.
+    /// Returns a manifest, unless it is empty.
     fn read(&mut self, id: &ManifestId) -> Result<Option<Arc<Published>>, ArchiveError> {
         if self.known.as_ref().is_none_or(|known| known.id() != id) {
             let object = id.name();
             let bytes =
                 self.archive.store.get(&object)?.ok_or(ArchiveError::Vanished { object })?;
-            self.known = Published::decode(bytes).filter(|it| it.id() == id).map(Arc::new);
+            let decoded = (!bytes.is_empty()).then(|| Published::decode(bytes, id));
+            self.known = decoded.transpose()?.map(Arc::new);
         }
         Ok(self.known.clone())
     }

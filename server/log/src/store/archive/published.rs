@@ -4,6 +4,7 @@ use anabranch_core::Context;
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use bytes::Bytes;
 
+use super::ArchiveError;
 use crate::RecordId;
 use crate::archive::ManifestId;
 use crate::index::Frontier;
@@ -105,13 +106,23 @@ impl Published {
         out.into()
     }
 
-    /// Returns `None` unless the bytes are a whole manifest.
-    pub(super) fn decode(mut bytes: Bytes) -> Option<Self> {
-        let check = bytes.split_off(bytes.len().checked_sub(4)?);
-        let is_whole =
-            bytes.starts_with(MAGIC) && check[..] == crc32c::crc32c(&bytes).to_le_bytes();
-        let published = is_whole.then(|| Self::read(&mut Reader::new(bytes.slice(MAGIC.len()..))));
-        published?.ok().filter(|it| !it.parts.is_empty() && it.parts.iter().all(Part::is_archived))
+    /// Decodes the object of the manifest `id`.
+    pub(super) fn decode(mut bytes: Bytes, id: &ManifestId) -> Result<Self, ArchiveError> {
+        let damaged = || ArchiveError::Damaged { object: id.name() };
+        let check = bytes.split_off(bytes.len().saturating_sub(4));
+        if bytes.len() < MAGIC.len() || check[..] != crc32c::crc32c(&bytes).to_le_bytes() {
+            return Err(damaged());
+        }
+        if !bytes.starts_with(MAGIC) {
+            return Err(ArchiveError::Unknown { object: id.name() });
+        }
+        let fits = |it: &Self| {
+            it.id() == id && !it.parts.is_empty() && it.parts.iter().all(Part::is_archived)
+        };
+        Self::read(&mut Reader::new(bytes.slice(MAGIC.len()..)))
+            .ok()
+            .filter(fits)
+            .ok_or_else(damaged)
     }
 
     fn read(reader: &mut Reader) -> Result<Self, DecodeError> {

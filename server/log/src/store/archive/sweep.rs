@@ -99,15 +99,9 @@ impl Archiver {
         if doomed.is_empty() && least > 0 && readers.iter().all(|reader| !reader.has_pointers) {
             doomed = self.converted(newest.id(), before_ms, now_ms)?;
         }
-        let object = forked(newest.id());
-        if !doomed.is_empty() && self.archive.store.has(&object)? && !planted::is(Bug::ForkIgnored)
-        {
-            return Err(ArchiveError::Forked { object });
-        }
-        for name in doomed.iter().take(STEP_OBJECTS) {
-            self.archive.store.remove(name)?;
-            self.swept.removed.insert(name.clone());
-        }
+        let step = &doomed[..doomed.len().min(STEP_OBJECTS)];
+        self.remove(newest.id(), step)?;
+        self.swept.removed.extend(step.iter().cloned());
         match slowest {
             Some(Reader { node, .. })
                 if read.iter().any(|it| it.at_ms + OVERDUE_MS < before_ms) =>
@@ -116,6 +110,16 @@ impl Archiver {
             }
             _ => Ok(doomed.len() > STEP_OBJECTS),
         }
+    }
+
+    /// Removes objects of a manifest's branch, unless a copy of the region has left that.
+    fn remove(&self, id: &ManifestId, objects: &[String]) -> Result<(), ArchiveError> {
+        let store = &self.archive.store;
+        let object = forked(id);
+        if !objects.is_empty() && store.has(&object)? && !planted::is(Bug::ForkIgnored) {
+            return Err(ArchiveError::Forked { object });
+        }
+        Ok(objects.iter().try_for_each(|name| store.remove(name))?)
     }
 
     fn due<'a>(&self, newest: &'a Published, before_ms: u64) -> std::vec::IntoIter<&'a Replaced> {
@@ -136,13 +140,15 @@ impl Archiver {
             BTreeSet::from_iter(named.chain(newest.replaced.iter().map(|it| it.name.clone())));
         for group in first / GROUP..=id.number / GROUP {
             let folder = id.with_number(group * GROUP).folder_of_parts();
+            let mut unused = Vec::new();
             for file in store.list(&folder)? {
                 let is_settled = PartObject::number_in(&file).is_some_and(|it| it <= id.number);
                 let name = format!("{folder}/{file}");
                 if (is_settled || planted::is(Bug::LaterUploadDeleted)) && !named.contains(&name) {
-                    store.remove(&name)?;
+                    unused.push(name);
                 }
             }
+            self.remove(id, &unused)?;
         }
         for number in first..id.number {
             store.replace(&id.with_number(number).name(), Bytes::new())?;

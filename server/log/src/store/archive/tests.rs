@@ -209,6 +209,50 @@ fn an_empty_mount_point_gets_no_manifest() {
 }
 
 #[test]
+fn a_manifest_that_cannot_be_read_begins_no_branch_until_it_is_emptied() {
+    let (archive, mut node) = moved(&history());
+    let name = node.store.manifest_id().unwrap().name();
+    let whole = archive.get(&name).unwrap().unwrap();
+    let mut look = |content: Vec<u8>| {
+        archive.replace(&name, content.into()).unwrap();
+        node.restart();
+        node.archiver.look(&life(), node.applied)
+    };
+    let mut later = whole[..whole.len() - 4].to_vec();
+    later[7] += 1;
+    later.extend(crc32c::crc32c(&later).to_le_bytes());
+    assert!(matches!(look(later), Err(ArchiveError::Unknown { .. })));
+    for damaged in [&whole[..2], &whole[..whole.len() - 1]] {
+        assert!(matches!(look(damaged.to_vec()), Err(ArchiveError::Damaged { .. })));
+    }
+    assert_eq!(look(Vec::new()).unwrap().passed.len(), 1);
+}
+
+#[test]
+fn objects_that_were_undeleted_for_a_clone_stay() {
+    let history = history();
+    let archive = Arc::default();
+    let mut node = Node::new(&archive, &history, 5_000);
+    node.publish(0..0, 1);
+    let mut clone = node.crashed().unwrap();
+    let needed = archive.objects().unwrap().clone();
+    let rewrite = |node: &mut Node| {
+        node.publish(0..1, 0);
+        let newest = node.look().newest.unwrap();
+        node.archiver.sweep(&newest, &[node.reader()], 0, 0)
+    };
+    rewrite(&mut node).unwrap();
+    node.publish(0..0, 1);
+    for (name, bytes) in needed {
+        archive.create(&name, bytes).unwrap();
+    }
+    archive.create(&super::sweep::forked(&clone.store.manifest_id().unwrap()), "".into()).unwrap();
+    assert!(matches!(rewrite(&mut node), Err(ArchiveError::Forked { .. })));
+    clone.restart();
+    clone.check(&history);
+}
+
+#[test]
 fn a_new_node_stores_no_command_of_the_archive() {
     let history = history();
     let (archive, giver) = moved(&history);
