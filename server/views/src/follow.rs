@@ -3,6 +3,7 @@
 //! A view brings a [`Handler`]. The loop decides when the handler looks at the log, when it writes what it
 //! keeps, and when it tries again after a failure. A new view needs no loop of its own.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::pace::Pace;
 use super::read::View;
+use super::states::{Reach, SharedStates};
 
 /// Number of events that one pass looks at, roughly. Readers then see progress, and other tasks get a turn.
 pub(super) const PASS_EVENTS: u64 = 8192;
@@ -55,6 +57,12 @@ pub(super) trait Handler: Send + 'static {
     fn watched(&self) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
+    /// Returns the states that it writes, unless it has only a [share](SharedStates::share) of them.
+    fn states(&self) -> Option<Arc<SharedStates>> {
+        None
+    }
+    /// Returns the events that the node has applied.
+    fn reach(&self) -> Reach;
     /// Takes in what is new in the log, about [`PASS_EVENTS`] events at most.
     fn pass(&mut self) -> Result<Pass, PassError>;
     /// Writes what has changed. Called every two seconds, and once more at the stop.
@@ -153,7 +161,12 @@ async fn next_due<A>(
     Ok(())
 }
 
-fn pass(handler: &mut impl Handler, flush: bool) -> Result<Pass, PassError> {
+pub(super) fn pass(handler: &mut impl Handler, flush: bool) -> Result<Pass, PassError> {
+    let states = handler.states();
+    let _turn = match states.as_ref().map(|states| states.turn(|| handler.reach())) {
+        Some(Err(loading)) => return Ok(loading),
+        turn => turn,
+    };
     let mut passed = handler.pass();
     if flush && passed.is_ok() {
         passed = handler.flush().and(passed);
@@ -167,7 +180,6 @@ fn pass(handler: &mut impl Handler, flush: bool) -> Result<Pass, PassError> {
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
-    use std::sync::Arc;
 
     use parking_lot::Mutex;
 
@@ -182,6 +194,9 @@ mod tests {
     impl Handler for Scripted {
         fn name(&self) -> String {
             "scripted".into()
+        }
+        fn reach(&self) -> Reach {
+            unreachable!("it has no states")
         }
         fn pass(&mut self) -> Result<Pass, PassError> {
             self.calls.lock().push("pass");

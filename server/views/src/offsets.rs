@@ -13,6 +13,7 @@ mod run;
 mod sweep;
 
 pub use run::Run;
+pub(crate) use sweep::swept_in;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ use tokio::sync::watch;
 
 use super::follow::{self, Handler, PASS_EVENTS, Pass, PassError, check_life, work};
 use super::read::{Bells, Order, View};
-use super::states::SharedStates;
+use super::states::{Reach, SharedStates};
 use run::{RUN, row_key};
 
 /// Number of partitions of a category that declares none. Another number would change all offsets.
@@ -421,6 +422,14 @@ impl<V: View> Handler for Follower<V> {
         "offsets of Kafka's topics".to_owned()
     }
 
+    fn states(&self) -> Option<Arc<SharedStates>> {
+        Some(Arc::clone(&self.offsets.states))
+    }
+
+    fn reach(&self) -> Reach {
+        self.view.region(Reach::of)
+    }
+
     fn pass(&mut self) -> Result<Pass, PassError> {
         if let Some(error) = self.offsets.damaged.lock().take() {
             return Err(error.into());
@@ -577,6 +586,30 @@ mod tests {
             }
             assert!(rows() <= 2);
         }
+    }
+
+    #[test]
+    fn offsets_of_another_node_are_used_once_this_one_has_their_events() {
+        let [ahead, behind] = [(); 2].map(|()| world(1, 200));
+        let write = |sites: &[Arc<Site>]| {
+            sites[0].append(10_000, vec![vec![event("cart-1", "Added", 1)]]);
+            settle(sites, 10_001);
+        };
+        write(&ahead);
+        let (given, taken) = (empty(), empty());
+        let mut giver = follower(&ahead[0], &given);
+        check(&mut giver, "cart");
+        giver.flush().unwrap();
+        let mut taker = follower(&behind[0], &taken);
+        check(&mut taker, "cart");
+        crate::states::testing::hand_copy(&given, &giver.reach(), &taken);
+        while follow::pass(&mut taker, true).unwrap() == Pass::More {}
+        assert_eq!(taker.offsets.ends("cart"), Err(NotBuilt));
+        write(&behind);
+        assert_eq!(follow::pass(&mut taker, true).unwrap(), Pass::More);
+        assert!(taker.resume(taken.removals()).unwrap());
+        assert_eq!(taker.order.position(), giver.order.position());
+        check(&mut taker, "cart");
     }
 
     #[test]

@@ -1,13 +1,22 @@
 //! The store for states that are derived from a shard's log. Several followers share it.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+mod batch;
+mod copy;
+mod load;
+#[cfg(test)]
+mod tests;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use anabranch_log::derived::states::{Change, MemoryStates, StateError, States};
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::budget::Budget;
+pub use batch::Reach;
+pub use copy::StatesCopy;
+pub use load::Received;
 
 /// States that tell how often all of them were removed. If removing fails, they continue in memory.
 ///
@@ -19,6 +28,14 @@ pub struct SharedStates {
     /// Held for writing while all states are removed, and for reading during each use of a [`Share`].
     removing: RwLock<()>,
     budget: Budget,
+    /// Held for reading during a change, and for writing during a scan of a copy.
+    copies: RwLock<Vec<Weak<copy::Waiting>>>,
+    /// Held for reading during a pass, and for writing during a step of a load.
+    turns: RwLock<()>,
+    load: Mutex<Option<load::Load>>,
+    is_loading: AtomicBool,
+    /// Value of `removals` after the last load.
+    loaded_at: AtomicU64,
 }
 
 impl SharedStates {
@@ -29,6 +46,11 @@ impl SharedStates {
             removals: AtomicU64::new(0),
             removing: RwLock::default(),
             budget: Budget::default(),
+            copies: RwLock::default(),
+            turns: RwLock::default(),
+            load: Mutex::default(),
+            is_loading: AtomicBool::new(false),
+            loaded_at: AtomicU64::new(u64::MAX),
         }
     }
     /// Limits the memory in which the followers cache states.
@@ -54,11 +76,15 @@ impl SharedStates {
         Arc::clone(&self.states.read())
     }
 
+    fn remove(&self, prefix: &[u8]) -> Result<(), StateError> {
+        self.change(|| self.held().remove_all(prefix), |out| batch::put_remove(prefix, out))
+    }
+
     /// Removes all states, while the caller holds `removing`. If that fails, the store is of no more use: all states are derived, so they are
     /// kept in memory from then on.
     fn remove_everything(&self) {
         self.removals.fetch_add(1, Ordering::SeqCst);
-        if let Err(error) = self.held().remove_all(&[]) {
+        if let Err(error) = self.remove(&[]) {
             tracing::error!(%error, "cannot remove old states from disk; aggregates and conflicts stay in memory until the next start");
             *self.states.write() = Arc::new(MemoryStates::new());
         }
@@ -68,7 +94,7 @@ impl SharedStates {
 
 impl States for SharedStates {
     fn write(&self, changes: &[Change]) -> Result<(), StateError> {
-        self.held().write(changes)
+        self.change(|| self.held().write(changes), |out| batch::put_write(changes, out))
     }
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
         self.held().get(key)
@@ -84,7 +110,7 @@ impl States for SharedStates {
     /// Never fails for the empty prefix.
     fn remove_all(&self, prefix: &[u8]) -> Result<(), StateError> {
         if !prefix.is_empty() {
-            return self.held().remove_all(prefix);
+            return self.remove(prefix);
         }
         let _alone = self.removing.write();
         self.remove_everything();
@@ -108,7 +134,10 @@ impl Share {
         work: impl FnOnce(&dyn States) -> Result<T, StateError>,
     ) -> Result<T, StateError> {
         let _steady = self.all.removing.read();
-        if self.is_current() { work(&*self.all.held()) } else { Err(StateError::InDoubt) }
+        if self.all.is_loading() {
+            return Err(StateError::Loading);
+        }
+        if self.is_current() { work(&*self.all) } else { Err(StateError::InDoubt) }
     }
 }
 
@@ -132,6 +161,9 @@ impl States for Share {
             return self.with(|states| states.remove_all(prefix));
         }
         let _alone = self.all.removing.write();
+        if self.all.is_loading() {
+            return Err(StateError::Loading);
+        }
         // Otherwise it has written nothing since the last removal, and two followers would never stop removing.
         if self.is_current() {
             self.all.remove_everything();
@@ -142,27 +174,26 @@ impl States for Share {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_follower_learns_that_another_has_removed_its_states_and_removes_nothing_in_turn() {
-        let all = Arc::new(SharedStates::over(Arc::new(MemoryStates::new())));
-        let [one, other] = [all.share(), all.share()];
-        let row = |key: &[u8]| [(key.to_vec(), Some(Bytes::from_static(b"7")))];
-        other.write(&row(b"other")).unwrap();
-        one.remove_all(&[]).unwrap();
-        one.write(&row(b"one")).unwrap();
-        assert!(other.get(b"other").is_err() && other.write(&row(b"other")).is_err());
-        other.remove_all(&[]).unwrap();
-        assert_eq!(other.get(b"other").unwrap(), None);
-        assert!(one.get(b"one").unwrap().is_some());
-    }
-}
-
-#[cfg(test)]
 pub mod testing {
     use super::*;
+
+    /// Hands batches to `taker`. Returns a flag that tells the end of the load.
+    pub fn hand(batches: Vec<Bytes>, taker: &SharedStates) -> Arc<AtomicBool> {
+        let ended = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&ended);
+        taker.replace(Some(Received {
+            batches: Box::new(batches.into_iter().map(Ok)),
+            generation: 1,
+            on_end: Box::new(move || flag.store(true, Ordering::SeqCst)),
+        }));
+        ended
+    }
+
+    /// Hands `taker` a whole copy of the states of a node that has applied `reach`.
+    pub fn hand_copy(giver: &Arc<SharedStates>, reach: &Reach, taker: &SharedStates) {
+        let mut copy = giver.copy();
+        hand(std::iter::from_fn(|| copy.next(|| reach.clone())).collect(), taker);
+    }
 
     /// States whose every operation fails.
     pub struct Broken;

@@ -27,6 +27,7 @@ use crate::budget::Budget;
 use crate::follow::{Handler, PASS_EVENTS, Pass, PassError, SKIP_WORK, check_life, work};
 use crate::read::View;
 use crate::stability::Stability;
+use crate::states::Reach;
 use catch_up::CatchingUp;
 use kept::Kept;
 
@@ -322,13 +323,28 @@ impl<V: View> Follower<V> {
         self.catching_up.clear();
     }
 
-    /// Drops all aggregates, in memory and on disk. They are derived, so they are folded from the log again.
+    /// Drops all aggregates, in memory and on disk. They are derived, so they are folded from the log again, unless those
+    /// of another node have replaced them.
     pub(super) fn give_up(&mut self, error: &StateError) {
-        let shard = self.shard;
-        tracing::warn!(%shard, %error, "the aggregates on disk cannot be used; folding them from the log again");
         self.begin_anew();
-        if let Err(error) = self.states.remove_all(&[]) {
-            tracing::error!(%shard, %error, "cannot remove the old aggregates from disk; retrying");
+        if *error == StateError::Loading {
+            return;
+        }
+        let shard = self.shard;
+        let mut renewed = self.states.remove_all(&[]);
+        if renewed.is_ok() && self.resume().is_err() {
+            self.begin_anew();
+            renewed = self.states.remove_all(&[]);
+        }
+        match renewed {
+            Ok(()) if self.next > 0 => {}
+            Ok(()) => {
+                tracing::warn!(%shard, %error, "the aggregates on disk cannot be used; folding them from the log again");
+            }
+            Err(StateError::Loading) => {}
+            Err(error) => {
+                tracing::error!(%shard, %error, "cannot remove the old aggregates from disk; retrying");
+            }
         }
     }
 }
@@ -339,6 +355,9 @@ impl<V: View> Handler for Follower<V> {
     }
     fn watched(&self) -> BoxFuture<'static, ()> {
         Box::pin(Arc::clone(&self.board).watched())
+    }
+    fn reach(&self) -> Reach {
+        self.view.region(Reach::of)
     }
     fn pass(&mut self) -> Result<Pass, PassError> {
         if let Some(error) = self.board.take_reported() {
@@ -392,6 +411,9 @@ impl<V: View> Handler for Follower<V> {
 
     fn recover(&mut self, error: StateError) -> Result<Pass, PassError> {
         self.give_up(&error);
+        if error == StateError::Loading {
+            return Ok(Pass::Done);
+        }
         let before = self.recovered_at.replace(Instant::now());
         let lately = before.is_some_and(|before| before.elapsed() < RECOVERED_LATELY);
         if lately { Err(error.into()) } else { Ok(Pass::More) }

@@ -207,6 +207,33 @@ fn after_a_start_folding_continues_from_disk_and_loses_nothing() {
 }
 
 #[test]
+fn a_running_follower_continues_from_the_aggregates_of_another_node() {
+    let (sites, _) = history(3);
+    let mut giver = Kept::new(&sites[0]);
+    giver.follow();
+    giver.follower.flush().unwrap();
+    let shared = |states: MemoryStates| Arc::new(SharedStates::over(Arc::new(states)));
+    let (given, taken) = (shared(giver.states.clone()), shared(MemoryStates::new()));
+    let mut taker = Kept::new(&sites[0]);
+    let (site, board) = (Arc::clone(&sites[0]), Arc::clone(&taker.board));
+    taker.follower = Follower::open(site, ShardId(0), taken.share(), Budget::default(), board);
+    taker.follow();
+    let reach = giver.follower.reach();
+    crate::states::testing::hand_copy(&given, &reach, &taken);
+    DECODED.set(0);
+    let mut pass = || crate::follow::pass(&mut taker.follower, true).unwrap();
+    assert_eq!(pass(), Pass::Done);
+    assert!(taker.board.serving().is_empty(), "readers wait during the load");
+    while taken.turn(|| reach.clone()).is_err() {}
+    while pass() == Pass::More {}
+    assert_eq!(DECODED.get(), 0);
+    sites[0].append(2_000, vec![vec![change("file-a", 1, 0, "late")]]);
+    giver.follow();
+    taker.follow();
+    assert!(STREAMS.iter().all(|stream| taker.canonical(stream) == giver.canonical(stream)));
+}
+
+#[test]
 fn states_from_before_the_rules_had_a_version_are_dropped_at_the_start() {
     let (sites, _) = history(4);
     let mut kept = Kept::new(&sites[0]);

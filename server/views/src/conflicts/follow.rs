@@ -32,7 +32,7 @@ use crate::board::Board;
 use crate::follow::{Handler, PASS_EVENTS, Pass, PassError, SKIP_WORK, check_life, work};
 use crate::read::View;
 use crate::stability::Stability;
-use crate::states::SharedStates;
+use crate::states::{Reach, SharedStates};
 use kept::Kept;
 
 /// Number of rows at which they are written before the next flush is due.
@@ -398,9 +398,20 @@ impl<V: View> Handler for Follower<V> {
     fn watched(&self) -> BoxFuture<'static, ()> {
         Box::pin(Arc::clone(&self.board).watched())
     }
+    fn states(&self) -> Option<Arc<SharedStates>> {
+        Some(Arc::clone(&self.states))
+    }
+    fn reach(&self) -> Reach {
+        self.view.region(Reach::of)
+    }
     fn pass(&mut self) -> Result<Pass, PassError> {
         if self.removals != self.states.removals() {
             self.begin_anew();
+            if self.states.were_loaded_at(self.removals) {
+                self.spoiled = false;
+                self.board.take_reported();
+                self.resume()?;
+            }
         }
         if self.spoiled {
             self.states.remove_all(self.keys.all())?;

@@ -31,6 +31,7 @@ pub use error::ConflictError;
 pub use found::Count;
 pub use needed::{COMMIT_BEGAN, Needed};
 pub use page::Place;
+pub(crate) use rows::unswept;
 pub use standing::{Asked, Concurrency};
 
 use std::collections::BTreeMap;

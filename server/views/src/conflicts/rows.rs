@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::conflict::{Conflict, Resolved};
 use anabranch_core::{Context, Cursor, ReadOrder, ShardId, Stamp};
-use anabranch_log::derived::states::{StateError, States};
+use anabranch_log::derived::states::{Change, StateError, States};
 use bytes::Bytes;
 
 use super::Place;
@@ -64,6 +64,12 @@ impl Row {
         reader.finish("conflict")?;
         Ok(Self { position, before, oldest, conflict })
     }
+}
+
+/// Returns the changes after which the first shard looks for spent conflicts again.
+pub(crate) fn unswept() -> Vec<Change> {
+    let orders = [ReadOrder::Regional, ReadOrder::Global];
+    orders.map(|order| (Keys::new(ShardId(0), order).swept(), None)).into()
 }
 
 /// The keys of one order of one shard.

@@ -630,3 +630,24 @@ async fn conflicts_are_listed_if_all_states_were_removed_before_the_start() {
     kept.follow();
     assert_ne!(kept.all(ReadOrder::Regional).await, []);
 }
+
+#[tokio::test]
+async fn running_followers_continue_from_the_conflicts_of_another_node() {
+    let site = &world(1, 200)[0];
+    let (mut giver, mut taker) = (Kept::new(site), Kept::new(site));
+    giver.follow();
+    giver.flush();
+    taker.follow();
+    // A search from the beginning would remove this row.
+    let witness = [Keys::new(ShardId(0), ReadOrder::Global).all(), &[0xff]].concat();
+    giver.shared.write(&[(witness.clone(), Some("".into()))]).unwrap();
+    crate::states::testing::hand_copy(&giver.shared, &giver.followers[0].reach(), &taker.shared);
+    for follower in &mut taker.followers {
+        while crate::follow::pass(follower, true).unwrap() == Pass::More {}
+    }
+    assert!(taker.shared.get(&witness).unwrap().is_some());
+    let known = known(site);
+    for order in BOTH {
+        assert_eq!(told(&known, &taker.all(order).await, false), by_definition(&known));
+    }
+}

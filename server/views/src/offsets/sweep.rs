@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anabranch_log::derived::states::{StateError, States};
+use anabranch_log::derived::states::{Change, StateError, States};
 
 use super::run::{RUN, Run, partition_key, row_key};
 use super::{Follower, RUNS, SWEPT, encode, key, numbers};
@@ -12,6 +12,11 @@ use crate::read::View;
 
 /// Largest number of rows in one step.
 const STEP_ROWS: usize = 128;
+
+/// Returns the row which says that the purges up to a generation need no sweep.
+pub(crate) fn swept_in(generation: u64) -> Change {
+    (key(SWEPT, ""), encode([generation]))
+}
 
 /// Sweep that is under way.
 pub(super) struct Sweep {
@@ -39,7 +44,7 @@ impl<V: View> Follower<V> {
         };
         let rows = offsets.states.scan(&key(RUNS, ""), sweep.after.as_deref(), STEP_ROWS)?;
         if rows.is_empty() {
-            offsets.states.write(&[(key(SWEPT, ""), encode([sweep.generation]))])?;
+            offsets.states.write(&[swept_in(sweep.generation)])?;
             return Ok(Pass::More);
         }
         let kept_end = self.view.store().kept_end();

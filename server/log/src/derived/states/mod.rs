@@ -92,6 +92,9 @@ pub enum StateError {
     /// snapshot has replaced the log. No state is read or written until all of them are removed.
     #[error("the states may not fit the log, after a failed write or a received snapshot")]
     InDoubt,
+    /// The states of another node are being loaded. Afterwards, the caller gets [`InDoubt`](Self::InDoubt).
+    #[error("the states of another node are being loaded")]
+    Loading,
     /// The underlying store failed earlier, and is not used until it is opened again.
     #[error("the store of states failed earlier and is not used until it is opened again")]
     OutOfUse,
