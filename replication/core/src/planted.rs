@@ -364,6 +364,8 @@ bugs! {
     OwnerWithoutMajority = "owner-without-majority",
     /// A region creates a group while another claimant may have done so (law of groups).
     OwnerIgnoresRival = "owner-ignores-rival",
+    /// A new node gets no keys for the events in the archive (law 1).
+    ArchivedKeysNotSent = "archived-keys-not-sent",
 }
 
 impl Bug {

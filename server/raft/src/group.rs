@@ -47,8 +47,7 @@ use super::status::{GroupStatus, Leadership, Metrics, follow, voters_of};
 use super::storage::{Storage, log_id};
 use super::terms::{self, Leap};
 use super::types::{
-    AppendReply, AppendRequest, LogId, Raft, Runtime, TypeConfig, Vote, VoteReply, VoteRequest,
-    index_of,
+    AppendReply, AppendRequest, Raft, Runtime, TypeConfig, Vote, VoteReply, VoteRequest, index_of,
 };
 use super::vacancy::{Heard, Lookout};
 use super::{commit_mark, purge, roll_call};
@@ -274,12 +273,12 @@ impl RaftGroup {
     pub(super) fn give_snapshot(
         &self,
         to: u64,
-        least: Option<LogId>,
+        wanted: transfer::Wanted,
     ) -> Option<mpsc::Receiver<Result<Frame, Status>>> {
         let envelope = self.identity().frame(self.shard(), to, bytes::Bytes::new());
         let envelope = with_format(envelope, format_of(&self.inner.log));
         let (sender, frames) = mpsc::channel(1);
-        let giving = transfer::give(self.inner.snapshots.clone()?, least, envelope, sender);
+        let giving = transfer::give(self.inner.snapshots.clone()?, wanted, envelope, sender);
         let mut leadership = self.leadership();
         let ended = async move { while leadership.changed().await.is_ok() {} };
         self.inner.tasks.spawn(future::select(Box::pin(ended), Box::pin(giving)).map(drop));

@@ -332,8 +332,8 @@ impl RaftRpc for RaftService {
     async fn snapshot(&self, request: Request<Frame>) -> Result<Response<Replies>, Status> {
         let frame = request.into_inner();
         let group = self.route(&frame)?;
-        let least = transfer::take_request(frame.body).map_err(|error| undecodable(&error))?;
-        let frames = group.give_snapshot(frame.from, least);
+        let wanted = transfer::Wanted::decode(&frame).map_err(|error| undecodable(&error))?;
+        let frames = group.give_snapshot(frame.from, wanted);
         let frames = frames.ok_or_else(|| Status::unimplemented("this shard has no snapshots"))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(frames))))
     }

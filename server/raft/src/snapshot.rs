@@ -24,16 +24,16 @@ pub type SnapshotParts = Box<dyn Iterator<Item = Result<SnapshotPart, SnapshotFa
 
 /// Content of one message.
 pub struct SnapshotPart {
-    /// Bytes for [`SnapshotSink::push`].
+    /// Bytes for [`SnapshotSink::push`]; none if the message has only keys.
     pub chunk: Bytes,
-    /// Wrapped keys of the encrypted payloads in the chunk.
+    /// Wrapped keys of the encrypted payloads in the chunk, or in the archive.
     pub keys: Bytes,
 }
 
 /// Snapshots of a [`Machine`](super::Machine). Calls may wait for the disk, and run while the machine applies.
 pub trait Snapshots: Send + Sync {
-    /// Begins to read the present state, and returns its last entry.
-    fn source(&self) -> Result<(Resume, SnapshotParts), SnapshotFailed>;
+    /// Begins to read the present state, and returns its last entry. `has_archive` is that of the receiver's sink.
+    fn source(&self, has_archive: bool) -> Result<(Resume, SnapshotParts), SnapshotFailed>;
     /// Begins to receive a snapshot. Nothing changes until it is installed.
     fn sink(self: Arc<Self>) -> Result<Box<dyn SnapshotSink>, SnapshotFailed>;
     /// Returns the format that the applied entries have finalized.
@@ -42,8 +42,16 @@ pub trait Snapshots: Send + Sync {
 
 /// Receiver of one snapshot. Dropping it removes its files.
 pub trait SnapshotSink: Send {
+    /// Returns true if it needs no events that are in the archive.
+    fn has_archive(&self) -> bool {
+        false
+    }
     /// Stores the next chunk.
     fn push(&mut self, chunk: Bytes) -> Result<(), SnapshotFailed>;
+    /// Does a step of the work after the last chunk, for which the giver need not wait. Returns false if none was left.
+    fn step(&mut self) -> Result<bool, SnapshotFailed> {
+        Ok(false)
+    }
     /// Checks that the snapshot is whole.
     fn finish(self: Box<Self>) -> Result<Staged, SnapshotFailed>;
 }

@@ -275,6 +275,25 @@ impl Keys {
         Ok(out.into())
     }
 
+    /// Yields all keys and graves that this node holds now, in pages for [`take`](Self::take).
+    pub fn all_wrapped(self: Arc<Self>) -> impl Iterator<Item = Result<Bytes, KeyError>> {
+        let mut rest = file::HEADER_BYTES..self.table.reader.end();
+        std::iter::from_fn(move || (!rest.is_empty()).then(|| self.wrap_first(&mut rest)))
+    }
+
+    /// Wraps the first records in a range of the file, and takes them off that range.
+    fn wrap_first(&self, rest: &mut Range<u64>) -> Result<Bytes, KeyError> {
+        let mut out = Vec::new();
+        let records = self.table.reader.from(rest.start, reader::PASS_BYTES);
+        rest.start = rest.end;
+        for stored in records.take(self.sizes.cached) {
+            let Stored { record, place, .. } = stored?;
+            record.encode(&self.master, &mut out);
+            rest.start = place.end;
+        }
+        Ok(out.into())
+    }
+
     /// Stores the result of [`wrapped`](Self::wrapped) durably.
     ///
     /// # Errors

@@ -92,6 +92,21 @@ fn holds(disk: &MemoryDisk, wrapped: &[u8]) -> bool {
 }
 
 #[test]
+fn all_keys_and_graves_reach_a_new_node_in_pages() {
+    let [giver, taker] = [1, 2].map(|seed| open(&MemoryDisk::new(seed), MASTER).unwrap());
+    assert_eq!(giver.clone().all_wrapped().count(), 0);
+    let bundles = ["a", "b", "c", "d", "e"].map(|it| append(&giver, it, "user-1").unwrap());
+    forget(&giver, "b").unwrap();
+    let mut pages = giver.clone().all_wrapped();
+    taker.take(&pages.next().unwrap().unwrap()).unwrap();
+    forget(&giver, "d").unwrap();
+    pages.for_each(|page| taker.take(&page.unwrap()).unwrap());
+    let is_readable = bundles.each_ref().map(|bundle| read(&taker, bundle) == READABLE);
+    assert_eq!(is_readable, [true, false, true, false, true]);
+    assert!(taker.is_forgotten("b") && taker.is_forgotten("d"));
+}
+
+#[test]
 fn through_crashes_and_full_disks_stored_keys_stay_and_destroyed_ones_never_return() {
     for seed in 0..60 {
         let mut rng = SmallRng::seed_from_u64(seed);

@@ -15,7 +15,7 @@ use crate::{anabranch, done, run, text};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples");
 
-fn set_master_key(node: &Region) {
+pub fn set_master_key(node: &Region) {
     node.configure(&format!("master-key-command = [\"echo\", \"{}\"]", "ab".repeat(32)));
 }
 

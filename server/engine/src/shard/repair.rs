@@ -130,7 +130,8 @@ pub(super) async fn keep(
     let mut scrub = Scrub::new(Arc::clone(&machine));
     let mut damage = Damage { machine, raft, segments: BTreeMap::new(), snapshot: None };
     while timeout(LOOK_EVERY, stop.wait_for(|stop| *stop)).await.is_err() {
-        scrub.turn().await.into_iter().for_each(|found| damage.note(found));
+        let leads = damage.raft.leadership().borrow().mine;
+        scrub.turn(leads).await.into_iter().for_each(|found| damage.note(found));
         damage.note_readers();
         damage.repair_segments().await;
         damage.replace_snapshot().await;

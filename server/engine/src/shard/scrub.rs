@@ -46,7 +46,7 @@ impl Scrub {
     }
 
     /// Reads a part of the shard, if that is due. Returns the damage in it.
-    pub(super) async fn turn(&mut self) -> Vec<ScrubError> {
+    pub(super) async fn turn(&mut self, leads: bool) -> Vec<ScrubError> {
         let mut found = Vec::new();
         let began = Instant::now();
         if began < self.due || planted::is(Bug::NeverScrubbed) {
@@ -55,7 +55,7 @@ impl Scrub {
         let machine = Arc::clone(&self.machine);
         let mut pass = match self.pass.take() {
             Some(pass) => pass,
-            None => blocking(move || Pass::begin(&machine, began)).await,
+            None => blocking(move || Pass::begin(&machine, began, leads)).await,
         };
         let mut bytes = 0;
         while !pass.is_done() && bytes < TURN_BYTES && began.elapsed() < TURN_MAX {
@@ -100,8 +100,9 @@ fn name_of(machine: &Checkpointer) -> String {
 }
 
 impl Pass {
-    /// Each start has a pass. That must not download the whole archive each time.
-    fn begin(machine: &Checkpointer, began: Instant) -> Self {
+    /// Each start has a pass. That must not download the whole archive each time. All nodes share its parts, so only a
+    /// node that `leads` reads them.
+    fn begin(machine: &Checkpointer, began: Instant, leads: bool) -> Self {
         let Checkpointer { state, config, parts, .. } = machine;
         let is_due = |now_ms: &u64| {
             let last = parts.checkpoints.latest(&name_of(machine));
@@ -109,7 +110,8 @@ impl Pass {
             let least = config.scrub_every / 2;
             last.is_none_or(|last| Duration::from_millis(now_ms.abs_diff(last.at)) >= least)
         };
-        let archive_ms = state.store().has_archive().then(|| parts.clock.unix_ms()).filter(is_due);
+        let reads = state.store().has_pointers() || (leads && state.store().has_archive());
+        let archive_ms = reads.then(|| parts.clock.unix_ms()).filter(is_due);
         let committed_end = state.applied().borrow().index + 1;
         let store = state.store().scrubber(committed_end, archive_ms.is_some());
         Self { heads: machine.scrub_heads(), store, began, archive_ms }

@@ -3,12 +3,14 @@
 //! It serves new nodes, new regions and backups. A [`Source`] makes its [`Chunk`]s. They go into a running shard
 //! (`Sink`) or into a closed one ([`Filling`]). All calls wait for the disk.
 
+mod archived;
 mod chunk;
 mod filling;
 mod intake;
 mod raft;
 mod sink;
 mod source;
+mod views;
 
 use std::io;
 
@@ -20,7 +22,8 @@ pub use chunk::{Chunk, commands_in};
 pub(super) use filling::refetch;
 pub use filling::{Filled, Filling};
 pub(super) use sink::Sink;
-pub use source::Source;
+pub use source::{ArchivedPart, Source};
+pub(super) use views::ViewsFile;
 
 /// Reason why a snapshot was not read or taken in.
 #[derive(Debug, thiserror::Error)]

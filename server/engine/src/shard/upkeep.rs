@@ -16,6 +16,7 @@ use anabranch_core::retention::Deleted;
 use anabranch_core::{Context, ShardId};
 use anabranch_log::derived::Checkpoints;
 use anabranch_log::store::{Compactor, RewriteError};
+use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -64,6 +65,23 @@ pub(super) fn name_of(shard: ShardId) -> String {
     format!("compaction-{shard}")
 }
 
+/// Returns the compactor as it was last saved.
+pub(super) fn saved_compactor(machine: &Checkpointer) -> Option<Compactor> {
+    let saved = machine.parts.checkpoints.latest(&name_of(machine.config.shard))?;
+    Compactor::decode(machine.state.store().clone(), saved.bytes)
+}
+
+/// Saves the findings that have come with the snapshot which is being installed.
+pub(super) fn take_over_compaction(machine: &Checkpointer, findings: Bytes) {
+    let compactor = Compactor::take_over(machine.state.store().clone(), findings);
+    if let Some(bytes) = compactor.and_then(|it| it.encode())
+        && let Err(error) =
+            machine.parts.checkpoints.put(&name_of(machine.config.shard), 0, &[bytes])
+    {
+        tracing::warn!(%error, "compaction reads the archived parts with deleted events again");
+    }
+}
+
 /// Settings and surroundings of the upkeep.
 pub(super) struct Upkeep {
     pub(super) shard: ShardId,
@@ -94,7 +112,7 @@ struct Rounds {
     /// Hash of the compactor's state on the disk.
     saved: Option<blake3::Hash>,
     /// Number of snapshots that were installed, and of segments that were repaired, before the last step.
-    replacements: u64,
+    replacements: (u64, u64),
 }
 
 impl Upkeep {
@@ -137,18 +155,15 @@ impl Upkeep {
 
     fn resume(self, now: Instant) -> Rounds {
         let store = || self.state.store().clone();
-        let saved = self
-            .checkpoints
-            .latest(&name_of(self.shard))
-            .and_then(|saved| Compactor::decode(store(), saved.bytes));
-        let compactor = saved.unwrap_or_else(|| Compactor::new(store()));
+        let compactor =
+            saved_compactor(&self.checkpointer).unwrap_or_else(|| Compactor::new(store()));
         Rounds {
             compactor,
             compression: Compression::new(store().compressor(), now),
             waiting: None,
             phase: Phase::Index { steps: 0 },
             saved: None,
-            replacements: 0,
+            replacements: (0, 0),
             of: self,
         }
     }
@@ -159,10 +174,13 @@ impl Rounds {
         let checkpointer = Arc::clone(&self.of.checkpointer);
         let _upkeep = checkpointer.upkeep.lock();
         let tally = self.of.state.tally();
-        let replacements = tally.snapshots_installed() + tally.rewrites.load(Ordering::Relaxed);
-        if std::mem::replace(&mut self.replacements, replacements) != replacements {
-            // A snapshot's table of deletions need not continue the one before. A repair may bring deleted payloads back.
-            self.compactor = Compactor::new(self.of.state.store().clone());
+        let replacements = (tally.snapshots_installed(), tally.rewrites.load(Ordering::Relaxed));
+        let before = std::mem::replace(&mut self.replacements, replacements);
+        if before != replacements {
+            // An install leaves only the findings that came with its snapshot. A repair may bring deleted payloads back.
+            let saved = (before.1 == replacements.1).then(|| saved_compactor(&checkpointer));
+            let new = || Compactor::new(self.of.state.store().clone());
+            self.compactor = saved.flatten().unwrap_or_else(new);
             self.waiting = None;
             self.saved = None;
         }

@@ -117,6 +117,12 @@ impl PartObject {
         if size == self.bytes { Ok(()) } else { Err(damaged()) }
     }
 
+    /// Returns all bytes, checked.
+    pub fn download(&self, store: &dyn Archive) -> io::Result<Bytes> {
+        let content = self.read(store, 0..self.bytes)?;
+        if xxh3_64(&content) == self.hash { Ok(content) } else { Err(damaged()) }
+    }
+
     /// Checks all bytes in the store.
     pub fn check(&self, store: &dyn Archive) -> io::Result<()> {
         self.look_for(store)?;

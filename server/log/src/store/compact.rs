@@ -285,6 +285,29 @@ impl Compactor {
         }
         Some(compactor)
     }
+
+    /// Returns the findings about the parts that are in the archive now, for [`take_over`](Self::take_over).
+    pub fn hand_over(mut self) -> Option<Bytes> {
+        let archived = self.archived_generations();
+        self.segments.retain(|first, seen| archived.get(first) == Some(&seen.generation));
+        self.encode()
+    }
+
+    /// Continues from the findings of the node whose snapshot the store has just installed. So it need not download each
+    /// part that has a stub.
+    pub fn take_over(store: Store, findings: Bytes) -> Option<Self> {
+        let mut compactor = Self::decode(store, findings)?;
+        let archived = compactor.archived_generations();
+        for (first, seen) in &mut compactor.segments {
+            seen.generation = *archived.get(first)?;
+        }
+        Some(compactor)
+    }
+
+    fn archived_generations(&self) -> BTreeMap<u64, u64> {
+        let parts = self.store.archived_parts();
+        parts.iter().map(|part| (part.entries().start, part.generation)).collect()
+    }
 }
 
 impl Segment {

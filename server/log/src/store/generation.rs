@@ -1,6 +1,7 @@
 //! Writes the next generation of a snapshot: a base, and parts in place of some or all earlier ones.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 
 use anabranch_core::format::Feature;
 use anabranch_core::{Command, Context, Format, Stamp};
@@ -11,7 +12,7 @@ use super::draft::{Draft, PartWriter};
 use super::format3::KeptLog;
 use super::kept::Kept;
 use super::manifest::{Manifest, POSITIONS_END, Part, RECORDS_A_POSITION, entry_at};
-use super::snapshot::{KEPT, Layout, Snapshot, failed};
+use super::snapshot::{ATTACHMENT, KEPT, Layout, Snapshot, failed};
 use super::switch::Change;
 use super::{Store, StoreError};
 use crate::RecordId;
@@ -122,10 +123,6 @@ impl SnapshotWriter {
         if !self.frontier.is_continued_by(command) || end >= POSITIONS_END {
             return Err(self.discontinuous());
         }
-        if self.sharing.has_next() {
-            self.pass(command);
-            return self.take_reached();
-        }
         if command.events() == 0 {
             if matches!(command, Command::Import { .. }) {
                 self.digests.push_back(command.clone());
@@ -141,15 +138,17 @@ impl SnapshotWriter {
         self.write_digests(&mut open)?;
         open.push(command, command.encode(), &|| ())?;
         self.open = Some(open);
-        self.pass(command);
-        Ok(())
-    }
-
-    fn pass(&mut self, command: &Command) {
         self.frontier.advance(command);
         for placed in command.bundles().iter().filter(|placed| placed.bundle.is_thinned()) {
             self.purged.advance(placed.bundle.origin(), placed.bundle.last());
         }
+        Ok(())
+    }
+
+    /// Returns the path at which the caller may write one file of its own, see [`Snapshot::attachment`]. It must sync that
+    /// file before the end.
+    pub fn attachment(&self) -> PathBuf {
+        self.draft.dir().join(ATTACHMENT)
     }
 
     /// Returns the numbers after the last command.
@@ -215,9 +214,10 @@ impl SnapshotWriter {
         base: &[Bytes],
     ) -> Result<PreparedSnapshot, StoreError> {
         self.end_range()?;
+        self.written.sort_by_key(|part| part.positions().start);
         let manifest = Manifest::empty(self.draft.generation).with(&self.written).ok();
         let manifest = manifest.filter(|it| last.index < KEPT / 2 && *it.end() == self.frontier);
-        let manifest = manifest.filter(|_| !self.sharing.has_next());
+        let manifest = manifest.filter(|_| !self.sharing.lacks_index());
         let manifest = self.described(manifest.ok_or(self.discontinuous())?);
         let mut frontier = self.frontier.clone();
         frontier.stamp = frontier.stamp.max(stamp);

@@ -50,7 +50,9 @@ use crate::index::{Candidates, Direction, EventIndex, Frontier, IndexError, Inde
 use crate::log::Log;
 use recovery::IndexedLog;
 
-pub use archive::{ArchiveError, Archiver, Found, Obstacle, Offload, Published, Reader, Urgency};
+pub use archive::{
+    ArchiveError, Archiver, Found, Obstacle, Offload, Published, Reader, Urgency, commands_in_copy,
+};
 pub use commands::{Boundary, Commands};
 pub use compact::{Compactor, RewriteError};
 pub use generation::{PreparedSnapshot, SnapshotWriter};

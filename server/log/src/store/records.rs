@@ -201,7 +201,7 @@ impl PartFiles {
     }
 }
 
-pub(super) fn segment_id(part: &Part, log: [u8; 16]) -> SegmentId {
+fn segment_id(part: &Part, log: [u8; 16]) -> SegmentId {
     SegmentId { log, first: part.entries().start, first_term: 0 }
 }
 

@@ -4,7 +4,7 @@
 //!   to the next one.
 //! - `snapshot/copy` repeats that description if parts are in the archive. Only a salvage reads it.
 //! - `snapshot/<generation>/` has the parts that one purge, install or compaction has written, as far as they are in use.
-//!   The folder of the last purge or install also has `base`.
+//!   The folder of the last purge or install also has `base`, and may have an `attachment`.
 //! - `snapshot/*.sum` are summaries of the parts' index files. Like those, they are derived.
 
 use std::io;
@@ -28,6 +28,7 @@ pub(super) const FOLDER: &str = "snapshot";
 const CURRENT: &str = "current";
 const COPY: &str = "copy";
 pub(super) const BASE: &str = "base";
+pub(super) const ATTACHMENT: &str = "attachment";
 /// Versions of the description.
 const WITH_LOG: u8 = 1;
 const WITH_PARTS: u8 = 2;
@@ -99,6 +100,11 @@ impl Snapshot {
     pub fn base(&self, disk: &dyn Disk) -> Result<Bytes, StoreError> {
         let base = read(disk, &self.dir().join(BASE), self.folder.seed(self.generation))?;
         base.ok_or_else(|| damaged("its base is missing"))
+    }
+
+    /// Returns the path of the file that its writer's caller may have added. The next purge or install removes it.
+    pub fn attachment(&self) -> PathBuf {
+        self.dir().join(ATTACHMENT)
     }
 
     pub(super) fn dir(&self) -> PathBuf {

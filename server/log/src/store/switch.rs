@@ -10,7 +10,7 @@ use super::kept::Kept;
 use super::manifest::{Manifest, Part};
 use super::records::PartFiles;
 use super::recovery::IndexedLog;
-use super::snapshot::{BASE, KEPT, Snapshot, damaged, failed};
+use super::snapshot::{ATTACHMENT, BASE, KEPT, Snapshot, damaged, failed};
 use super::{Store, StoreError};
 use crate::ReadError;
 use crate::index::Frontier;
@@ -191,7 +191,9 @@ impl Store {
                 let is_used = |name: &str| {
                     let first =
                         Path::new(name).file_stem().and_then(|it| it.to_str()?.parse().ok());
-                    first.map_or(is_current && name == BASE, |first| firsts.contains(&first))
+                    first.map_or(is_current && [BASE, ATTACHMENT].contains(&name), |first| {
+                        firsts.contains(&first)
+                    })
                 };
                 shared.folder.tidy(&*shared.disk, generation, is_used);
             }

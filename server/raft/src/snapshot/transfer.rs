@@ -11,7 +11,6 @@ use anabranch_core::{DecodeError, ShardId};
 use anabranch_gossip::LiveTls;
 use anabranch_log::Log;
 use anabranch_proto::internal::Frame;
-use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::Status;
@@ -35,23 +34,32 @@ pub(super) const CHUNK_WITHIN: Duration = Duration::from_secs(15);
 /// Longest time until a node accepts the request. It does so before it reads anything.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// Returns the entry that the requested snapshot must reach.
-pub(crate) fn take_request(body: Bytes) -> Result<Option<LogId>, DecodeError> {
-    let mut reader = Reader::new(body);
-    let least = take_maybe_log_id(&mut reader)?;
-    reader.finish("a request for a snapshot")?;
-    Ok(least)
+/// A request for a snapshot.
+#[derive(Clone, Copy)]
+pub(crate) struct Wanted {
+    /// Entry that it must reach.
+    least: Option<LogId>,
+    has_archive: bool,
+}
+
+impl Wanted {
+    pub(crate) fn decode(frame: &Frame) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(frame.body.clone());
+        let least = take_maybe_log_id(&mut reader)?;
+        reader.finish("a request for a snapshot")?;
+        Ok(Self { least, has_archive: frame.has_archive })
+    }
 }
 
 /// Sends the present state in copies of `envelope`. Gives up on a receiver that stalls, because a source delays purges.
 pub(crate) async fn give(
     snapshots: Arc<dyn Snapshots>,
-    least: Option<LogId>,
+    Wanted { least, has_archive }: Wanted,
     envelope: Frame,
     frames: mpsc::Sender<Result<Frame, Status>>,
 ) {
     let giving = async {
-        let (resume, mut parts) = blocking(move || snapshots.source()).await?;
+        let (resume, mut parts) = blocking(move || snapshots.source(has_archive)).await?;
         if Some(resume_from(resume.bytes)?.0) < least {
             return Err(format!("it has only applied the log up to entry {}", resume.index).into());
         }
@@ -139,6 +147,7 @@ impl Fetcher {
         let mut body = Vec::new();
         put_maybe_log_id(&mut body, least.as_ref());
         let request = self.identity.frame(self.shard, node, body.into());
+        let request = Frame { has_archive: sink.has_archive(), ..request };
         let mut client = Link::new(self.dialer.clone(), address.into(), CHUNK_WITHIN).client()?;
         let answer = timeout(ANSWER_WITHIN, client.snapshot(request)).await?;
         let mut frames = answer.map_err(reason)?.into_inner();
@@ -150,9 +159,16 @@ impl Fetcher {
                 if !frame.keys.is_empty() {
                     keys.ok_or(KeyError::NoMaster)?.take(&frame.keys)?;
                 }
-                sink.push(frame.body).map(|()| sink)
+                if !frame.body.is_empty() {
+                    sink.push(frame.body)?;
+                }
+                Ok::<_, SnapshotFailed>(sink)
             })
             .await?;
+        }
+        let mut has_more = true;
+        while has_more {
+            (has_more, sink) = blocking(move || sink.step().map(|more| (more, sink))).await?;
         }
         blocking(move || sink.finish()).await
     }

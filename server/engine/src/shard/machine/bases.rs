@@ -1,18 +1,22 @@
 //! Makes bases from the applied state, and replaces that state by a received one.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anabranch_core::region::Listing;
 use anabranch_core::{Context, ShardId};
+use anabranch_log::derived::Checkpoints;
 use anabranch_log::derived::heads::Pin;
-use anabranch_log::derived::{Checkpoints, States};
+use anabranch_log::store::Store;
 use anabranch_raft::Resume;
+use anabranch_views::states::Received;
 use bytes::Bytes;
 
 use super::{Checkpointer, missing, name_of, terms};
 use crate::shard::invariants::{Violation, ensure, order_fits, store_equals};
 use crate::shard::payloads::Missing;
+use crate::shard::snapshot::ViewsFile;
 use crate::shard::{Arrived, Base, ShardParts, upkeep};
 
 /// A base of this node whose heads are pinned.
@@ -103,7 +107,7 @@ impl Checkpointer {
     pub(in crate::shard) fn install(
         &self,
         arrived: Arrived,
-        missing: Missing,
+        missing: Option<Missing>,
         switch: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let shard = self.config.shard;
@@ -132,8 +136,8 @@ impl Checkpointer {
             files.switch(pin)?;
             region.use_stored_heads(files.stored());
             // Before any reader sees the new state.
-            renew_states(shard, &self.parts, pin);
-            *self.state.missing_payloads() = Some(missing);
+            renew_states(shard, &self.parts, pin, self.state.store());
+            *self.state.missing_payloads() = missing;
             Ok(region)
         })?;
         self.put_missing(base.entry);
@@ -164,13 +168,32 @@ pub(in crate::shard) fn forget_derived(
     names.iter().try_for_each(|name| checkpoints.forget(name)).map_err(io::Error::other)
 }
 
-/// Lets the views begin again, once for each received snapshot. It may have another regional order.
-pub(in crate::shard) fn renew_states(shard: ShardId, parts: &ShardParts, pin: Pin) {
+/// Lets the views begin again, once for each received snapshot. It may have another regional order. They continue from
+/// those that have come with it, if it is still in use.
+pub(in crate::shard) fn renew_states(shard: ShardId, parts: &ShardParts, pin: Pin, store: &Store) {
     let name = states_name(shard);
-    if parts.checkpoints.latest(&name).map_or(0, |noted| noted.at) != pin.series
-        && parts.states.remove_all(&[]).is_ok()
-        && let Err(error) = parts.checkpoints.put(&name, pin.series, &[])
-    {
-        tracing::warn!(%error, "the next start builds the views again");
+    if parts.checkpoints.latest(&name).map_or(0, |noted| noted.at) == pin.series {
+        return;
     }
+    let checkpoints = Arc::clone(&parts.checkpoints);
+    let note = move || {
+        if let Err(error) = checkpoints.put(&name, pin.series, &[]) {
+            tracing::warn!(%error, "the next start builds the views again");
+        }
+    };
+    let attached = store.snapshot().and_then(|snapshot| {
+        Some((ViewsFile::open(&*parts.disk, &snapshot.attachment()).ok()?, snapshot))
+    });
+    let Some((file, snapshot)) = attached else {
+        parts.states.replace(None);
+        return note();
+    };
+    let (disk, generation) = (Arc::clone(&parts.disk), snapshot.generation);
+    let on_end = move || {
+        note();
+        // The next purge tries again, or has done it.
+        let _ = disk.remove(&snapshot.attachment());
+    };
+    let received = Received { batches: Box::new(file), generation, on_end: Box::new(on_end) };
+    parts.states.replace(Some(received));
 }

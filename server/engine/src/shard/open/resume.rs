@@ -73,7 +73,7 @@ impl Start<'_> {
             Some(resumed) => resumed,
             None => self.at_base(&base, pin)?,
         };
-        renew_states(self.config.shard, self.parts, pin);
+        renew_states(self.config.shard, self.parts, pin, resumed.state.store());
         Ok(Resumed { state: resumed.state.with_base(&base), ..resumed })
     }
 

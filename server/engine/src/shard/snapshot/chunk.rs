@@ -1,13 +1,18 @@
 //! Format of the snapshot stream. Backups hold it, so every later release must read it.
 //!
 //! ```text
-//! stream   Begin, State.., Heads.., Archived?, Commands.., End
+//! stream   Begin, State.., Heads.., Commands.., End
+//!          Begin, State.., Part.., Heads.., Commands.., End                a scheduled backup, beside an archive
+//!          Begin, State.., Heads.., Archived, Commands.., Views.., End     a node of the region that has the archive
 //! chunk    version (1), number from 0 (varint), kind (1), content, BLAKE3 of all before (first 16)
 //! ```
+//!
+//! A `Part` has the number 0, and does not count. So it is the same in each stream.
 
 use anabranch_core::Command;
 use anabranch_core::codec::{DecodeError, Put, Reader, SliceReader};
 use anabranch_core::region::StoredHead;
+use anabranch_log::store::commands_in_copy;
 use bytes::Bytes;
 
 use super::{SnapshotError, require};
@@ -21,6 +26,9 @@ const HEADS: u8 = 2;
 const COMMANDS: u8 = 3;
 const END: u8 = 4;
 const ARCHIVED: u8 = 5;
+const VIEWS: u8 = 6;
+const PIECE: u8 = 7;
+const PART: u8 = 8;
 
 /// One part of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,8 +42,14 @@ pub enum Chunk {
     State(Bytes),
     /// Next streams, by name.
     Heads(Vec<(String, StoredHead)>),
-    /// Parts in the archive that have the first commands. Only another node of the region gets it.
+    /// Names of the parts in the archive, and the lists that are derived from their events.
     Archived(Bytes),
+    /// Next batch of the views' states.
+    Views(Bytes),
+    /// First bytes of the next `Archived` or `Views`, if that is large.
+    Piece(Bytes),
+    /// Copy of the next part in the archive.
+    Part(Bytes),
     /// Next commands, in regional order.
     Commands(Vec<Command>),
     /// The last chunk.
@@ -52,10 +66,7 @@ impl Chunk {
                 out.put_byte(BEGIN);
                 out.put_varint(*state_bytes);
             }
-            Self::State(bytes) => {
-                out.put_byte(STATE);
-                out.put(bytes);
-            }
+            Self::State(bytes) => put_bytes(STATE, bytes, &mut out),
             Self::Heads(heads) => {
                 out.put_byte(HEADS);
                 for (name, head) in heads {
@@ -63,10 +74,10 @@ impl Chunk {
                     head.encode(&mut out);
                 }
             }
-            Self::Archived(bytes) => {
-                out.put_byte(ARCHIVED);
-                out.put(bytes);
-            }
+            Self::Archived(bytes) => put_bytes(ARCHIVED, bytes, &mut out),
+            Self::Views(bytes) => put_bytes(VIEWS, bytes, &mut out),
+            Self::Piece(bytes) => put_bytes(PIECE, bytes, &mut out),
+            Self::Part(bytes) => put_bytes(PART, bytes, &mut out),
             Self::Commands(commands) => {
                 out.put_byte(COMMANDS);
                 commands.iter().for_each(|command| out.put_slice_with_len(&command.encode()));
@@ -93,6 +104,9 @@ impl Chunk {
             STATE => Self::State(reader.rest()),
             HEADS => Self::Heads(decode_heads(&reader.rest())?),
             ARCHIVED => Self::Archived(reader.rest()),
+            VIEWS => Self::Views(reader.rest()),
+            PIECE => Self::Piece(reader.rest()),
+            PART => Self::Part(reader.rest()),
             COMMANDS => Self::Commands(decode_commands(&mut reader)?),
             END => Self::End,
             _ => return Err(SnapshotError::Invalid { what: "a chunk is of an unknown kind" }),
@@ -109,8 +123,14 @@ impl Chunk {
 pub fn commands_in(chunk: Bytes) -> Result<Vec<Command>, SnapshotError> {
     match Chunk::decode(chunk)? {
         (_, Chunk::Commands(commands)) => Ok(commands),
+        (_, Chunk::Part(copy)) => Ok(commands_in_copy(copy)?),
         _ => Ok(Vec::new()),
     }
+}
+
+fn put_bytes(kind: u8, bytes: &[u8], out: &mut Vec<u8>) {
+    out.put_byte(kind);
+    out.put(bytes);
 }
 
 fn decode_heads(bytes: &[u8]) -> Result<Vec<(String, StoredHead)>, DecodeError> {

@@ -14,7 +14,7 @@ use anabranch_raft::{Fetcher, SnapshotFailed, SnapshotSink, Staged};
 use bytes::Bytes;
 use tokio::time::sleep;
 
-use super::intake::Intake;
+use super::intake::{Intake, Sender};
 use super::{SnapshotError, require};
 use crate::shard::machine::forget_derived;
 use crate::shard::{ShardConfig, ShardParts};
@@ -55,7 +55,7 @@ impl Filling {
         let options = StoreOptions::new(config.log.log_id);
         let index = config.dir.join("index");
         let store = Store::open_empty(Arc::clone(&disk), &index, log.clone(), &options)?;
-        Ok(Self { intake: Intake::new(disk, config, store), log })
+        Ok(Self { intake: Intake::new(disk, config, store, Sender::Backup), log })
     }
 
     /// Stores the next chunk.
@@ -78,9 +78,17 @@ impl Filling {
 }
 
 impl SnapshotSink for Filling {
+    fn has_archive(&self) -> bool {
+        self.intake.has_archive()
+    }
+
     fn push(&mut self, chunk: Bytes) -> Result<(), SnapshotFailed> {
-        self.intake.is_from_node = true;
+        self.intake.sender = Sender::Node;
         Ok(Self::push(self, chunk)?)
+    }
+
+    fn step(&mut self) -> Result<bool, SnapshotFailed> {
+        Ok(self.intake.step()?)
     }
 
     fn finish(self: Box<Self>) -> Result<Staged, SnapshotFailed> {

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use anabranch_core::Command;
 use anabranch_log::RecordId;
 use anabranch_log::disk::Disk;
-use anabranch_log::store::{PreparedSnapshot, SnapshotWriter, Store, StoreError};
+use anabranch_log::store::{PreparedSnapshot, SnapshotWriter, Store, StoreError, commands_in_copy};
 use anabranch_raft::Resume;
 use bytes::Bytes;
 
-use super::{Chunk, SnapshotError, require};
+use super::archived::Archived;
+use super::{Chunk, SnapshotError, ViewsFile, require};
 use crate::shard::invariants::store_equals;
 use crate::shard::{Arrival, Arrived, Base, ShardConfig};
 
@@ -23,8 +24,20 @@ pub(super) struct Intake {
     number: u64,
     stage: Stage,
     store: Store,
-    /// True if the stream is from another node of the region. No other sender may name objects of the archive.
-    pub(super) is_from_node: bool,
+    pub(super) sender: Sender,
+    /// Content of the last chunks, as far as they were pieces.
+    pieces: Vec<u8>,
+    /// Present once it has come.
+    pub(super) archived: Option<Archived>,
+    views: Option<ViewsFile>,
+}
+
+/// The maker of a stream. It decides which chunks may stand for the events in the archive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    Region,
+    Backup,
+    Node,
 }
 
 /// The chunks that may come next.
@@ -44,9 +57,30 @@ pub(super) struct Kept {
 }
 
 impl Intake {
-    pub(super) fn new(disk: Arc<dyn Disk>, config: &ShardConfig, store: Store) -> Self {
+    pub(super) fn new(
+        disk: Arc<dyn Disk>,
+        config: &ShardConfig,
+        store: Store,
+        sender: Sender,
+    ) -> Self {
         let (dir, log_id) = (config.dir.clone(), config.log.log_id);
-        Self { disk, dir, log_id, number: 0, stage: Stage::Begin, store, is_from_node: false }
+        Self {
+            disk,
+            dir,
+            log_id,
+            number: 0,
+            stage: Stage::Begin,
+            store,
+            sender,
+            pieces: Vec::new(),
+            archived: None,
+            views: None,
+        }
+    }
+
+    /// Returns true if the stream may name parts in the archive.
+    pub(super) fn has_archive(&self) -> bool {
+        self.store.can_read_archive()
     }
 
     /// Stores the next chunk, and shows its commands to `see`. After an error, all further calls fail.
@@ -57,8 +91,18 @@ impl Intake {
     ) -> Result<(), SnapshotError> {
         let stage = std::mem::replace(&mut self.stage, Stage::Failed);
         let (number, chunk) = Chunk::decode(chunk)?;
-        require(number == self.number, "a chunk is missing or repeated")?;
-        self.number += 1;
+        // A missing part leaves a hole in the positions.
+        if !matches!(chunk, Chunk::Part(_)) {
+            require(number == self.number, "a chunk is missing or repeated")?;
+            self.number += 1;
+        }
+        let chunk = match chunk {
+            Chunk::Part(copy) if self.sender == Sender::Backup => {
+                Chunk::Commands(commands_in_copy(copy)?)
+            }
+            chunk => chunk,
+        };
+        let is_from_node = self.sender == Sender::Node;
         self.stage = match (stage, chunk) {
             (Stage::Begin, Chunk::Begin { state_bytes }) => {
                 Stage::State { held: Vec::new(), total: state_bytes }
@@ -71,8 +115,21 @@ impl Intake {
                 heads.iter().try_for_each(|(name, head)| arrival.push_head(name, head))?;
                 Stage::Content(arrival, writer)
             }
-            (Stage::Content(arrival, mut writer), Chunk::Archived(parts)) if self.is_from_node => {
-                writer.leave_in_archive(parts)?;
+            (stage @ Stage::Content(..), Chunk::Piece(piece)) if is_from_node => {
+                self.pieces.extend_from_slice(&piece);
+                stage
+            }
+            (Stage::Content(arrival, mut writer), Chunk::Archived(last)) if is_from_node => {
+                let archived = Archived::decode(self.after_pieces(&last))?;
+                writer.leave_in_archive(archived.parts.clone())?;
+                self.archived = Some(archived);
+                Stage::Content(arrival, writer)
+            }
+            (Stage::Content(arrival, writer), Chunk::Views(last)) if is_from_node => {
+                let batch = self.after_pieces(&last);
+                let create = || ViewsFile::create(&*self.disk, &writer.attachment());
+                let file = self.views.take().map_or_else(create, Ok)?;
+                self.views.insert(file).push(batch)?;
                 Stage::Content(arrival, writer)
             }
             (Stage::Content(arrival, mut writer), Chunk::Commands(commands)) => {
@@ -83,11 +140,23 @@ impl Intake {
                 Stage::Content(arrival, writer)
             }
             (Stage::Content(arrival, writer), Chunk::End) => {
+                self.views.take().as_ref().map(ViewsFile::sync).transpose()?;
                 Stage::Ended(Box::new(arrival.finish()?), writer)
             }
             _ => return Err(SnapshotError::Invalid { what: "its chunks are out of order" }),
         };
         Ok(())
+    }
+
+    /// Downloads one index file from the archive, after the last chunk. Returns false if none was left.
+    pub(super) fn step(&mut self) -> Result<bool, SnapshotError> {
+        let Stage::Ended(_, writer) = &mut self.stage else { return Ok(false) };
+        Ok(writer.download_index()?)
+    }
+
+    fn after_pieces(&mut self, last: &[u8]) -> Bytes {
+        self.pieces.extend_from_slice(last);
+        std::mem::take(&mut self.pieces).into()
     }
 
     fn after_state(&self, held: Vec<u8>, total: u64) -> Result<Stage, SnapshotError> {

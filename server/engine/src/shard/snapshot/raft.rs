@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anabranch_base::keys::{KeyError, Keys, names_in};
+use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
 use anabranch_core::{Command, Format};
 use anabranch_raft::{
@@ -10,14 +11,20 @@ use anabranch_raft::{
 };
 use bytes::Bytes;
 
+use super::intake::Sender;
+use super::source::Form;
 use super::{Chunk, Sink, Source};
 use crate::shard::machine::Checkpointer;
 
 impl Snapshots for Checkpointer {
-    fn source(&self) -> Result<(Resume, SnapshotParts), SnapshotFailed> {
-        let mut source = Source::of(self)?;
+    fn source(&self, has_archive: bool) -> Result<(Resume, SnapshotParts), SnapshotFailed> {
+        let mut source = Source::of(self, if has_archive { Form::Names } else { Form::Commands })?;
         let resume = source.resume.clone();
         let keys = self.state.keys().cloned();
+        // Only the events in the archive could tell which keys they need.
+        let needs_all = source.has_names() && !planted::is(Bug::ArchivedKeysNotSent);
+        let all = keys.clone().filter(|_| needs_all).map(Keys::all_wrapped).into_iter().flatten();
+        let all = all.map(|keys| Ok(SnapshotPart { chunk: Bytes::new(), keys: keys? }));
         let parts = std::iter::from_fn(move || source.next_chunk()).map(move |next| {
             let (number, chunk) = next?;
             Ok(SnapshotPart {
@@ -25,7 +32,7 @@ impl Snapshots for Checkpointer {
                 keys: wrapped(keys.as_deref(), &chunk)?,
             })
         });
-        Ok((resume, Box::new(parts)))
+        Ok((resume, Box::new(all.chain(parts))))
     }
 
     fn sink(self: Arc<Self>) -> Result<Box<dyn SnapshotSink>, SnapshotFailed> {
@@ -45,9 +52,17 @@ fn wrapped(keys: Option<&Keys>, chunk: &Chunk) -> Result<Bytes, KeyError> {
 }
 
 impl SnapshotSink for Sink {
+    fn has_archive(&self) -> bool {
+        self.intake.has_archive()
+    }
+
     fn push(&mut self, chunk: Bytes) -> Result<(), SnapshotFailed> {
-        self.intake.is_from_node = true;
+        self.intake.sender = Sender::Node;
         Ok(Self::push(self, chunk)?)
+    }
+
+    fn step(&mut self) -> Result<bool, SnapshotFailed> {
+        Ok(self.intake.step()?)
     }
 
     fn finish(self: Box<Self>) -> Result<Staged, SnapshotFailed> {

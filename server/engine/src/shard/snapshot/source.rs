@@ -1,22 +1,27 @@
 //! Reads a running shard as a snapshot stream.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use anabranch_core::region::{Listing, Region, Select};
 use anabranch_core::{Command, Stamp};
 use anabranch_log::RecordId;
-use anabranch_log::store::Commands;
+use anabranch_log::store::{Commands, Part, Store};
 use anabranch_raft::Resume;
+use anabranch_views::states::{Reach, SharedStates, StatesCopy};
 use bytes::Bytes;
 
+use super::archived::Archived;
 use super::{Chunk, SnapshotError};
 use crate::shard::machine::Checkpointer;
-use crate::shard::{Base, Shard};
+use crate::shard::{Base, Shard, ShardState};
 
 /// Usual size of a chunk. A single command may be larger.
 const CHUNK_BYTES: usize = 1024 * 1024;
 /// Usual size of an encoded head, without its name.
 const HEAD_BYTES: usize = 32;
 
-/// Encoded chunks of the state at one entry. It ends after an error. Purges wait while it exists.
+/// Encoded chunks of the state at one entry. It ends after an error. Purges wait until it has read all commands.
 pub struct Source {
     pub(super) resume: Resume,
     entry: RecordId,
@@ -27,10 +32,51 @@ pub struct Source {
     state: Bytes,
     /// The heads, and those of them that are left.
     heads: Option<(Listing, Select)>,
-    /// Description of the parts in the archive, until it is sent.
-    archived: Option<Bytes>,
-    commands: Commands,
+    /// Chunks that come before all further ones.
+    ready: VecDeque<Chunk>,
+    /// Parts that the caller has to put after the base.
+    parts: Vec<ArchivedPart>,
+    commands: Option<Commands>,
     edit: Box<dyn FnMut(Command) -> Option<Command> + Send>,
+    /// Present if the stream has the views. Their copy begins after the last command.
+    views: Option<Views>,
+}
+
+/// The form in which a stream has the events of the archive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Commands,
+    Parts,
+    Names,
+}
+
+struct Views {
+    shard: Arc<ShardState>,
+    states: Arc<SharedStates>,
+    copy: Option<StatesCopy>,
+}
+
+/// A part in the archive. It can be read for `log.purge-after`, even if it is replaced.
+pub struct ArchivedPart {
+    /// Id of its object. No other content has it.
+    pub id: u128,
+    part: Part,
+    store: Store,
+}
+
+impl ArchivedPart {
+    fn all(store: &Store) -> Vec<Self> {
+        let of = |part: Part| Some(Self { id: part.object_id()?, part, store: store.clone() });
+        store.archived_parts().into_iter().filter_map(of).collect()
+    }
+
+    /// Downloads it, and returns its chunk.
+    ///
+    /// # Errors
+    /// [`SnapshotError::Store`].
+    pub fn read(&self) -> Result<Bytes, SnapshotError> {
+        Ok(Chunk::Part(self.store.copy_part(&self.part)?.into()).encode(0))
+    }
 }
 
 impl Shard {
@@ -39,22 +85,46 @@ impl Shard {
     /// # Errors
     /// [`SnapshotError::Empty`].
     pub fn snapshot(&self) -> Result<Source, SnapshotError> {
-        Ok(Source { archived: None, ..Source::of(&self.inner.machine)? })
+        Source::of(&self.inner.machine, Form::Commands)
+    }
+
+    /// Does the same, but leaves out the chunks of [`Source::take_parts`].
+    ///
+    /// # Errors
+    /// [`SnapshotError::Empty`].
+    pub fn snapshot_with_parts(&self) -> Result<Source, SnapshotError> {
+        Source::of(&self.inner.machine, Form::Parts)
+    }
+
+    /// Returns the parts that are in the archive now.
+    pub fn archived_parts(&self) -> Vec<ArchivedPart> {
+        ArchivedPart::all(self.state().store())
     }
 }
 
 impl Source {
-    /// Begins a snapshot for another node of the region.
-    pub(super) fn of(machine: &Checkpointer) -> Result<Self, SnapshotError> {
+    pub(super) fn of(machine: &Checkpointer, form: Form) -> Result<Self, SnapshotError> {
         let state = &machine.state;
         let captured = machine.capture(|| {
             let end = state.applied().borrow().index + 1;
             let store = state.store();
-            (store.describe_archived(), store.commands(end), state.region(Region::newest_stamp))
+            let commands = match form {
+                Form::Commands => store.commands(end),
+                Form::Parts | Form::Names => store.commands_after_archived(end),
+            };
+            let parts = if form == Form::Parts { ArchivedPart::all(store) } else { Vec::new() };
+            let names = (form == Form::Names).then(|| Archived::of(machine)).flatten();
+            (commands, parts, names, state.region(Region::newest_stamp))
         });
-        let (base, listing, (archived, commands, newest_stamp)) =
+        let (base, listing, (commands, parts, names, newest_stamp)) =
             captured.ok_or(SnapshotError::Empty)?;
         let resume = Resume { index: base.entry, bytes: base.resume.clone() };
+        // All shards of a node share their states, but each has its own snapshots.
+        let views = (names.is_some() && machine.config.shards == 1).then(|| Views {
+            shard: Arc::clone(state),
+            states: Arc::clone(&machine.parts.states),
+            copy: None,
+        });
         Ok(Self {
             entry: resume.entry()?,
             resume,
@@ -62,10 +132,22 @@ impl Source {
             number: Some(0),
             state: base.encode(),
             heads: Some((listing, Select::within(""))),
-            archived,
-            commands,
+            ready: names.map(|it| in_pieces(it.encode(), Chunk::Archived)).unwrap_or_default(),
+            parts,
+            commands: Some(commands),
             edit: Box::new(Some),
+            views,
         })
+    }
+
+    /// Returns true if the stream begins with the names of parts in the archive. Ask before the first chunk.
+    pub(super) fn has_names(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Returns the parts whose chunks come next in the stream, if any do.
+    pub fn take_parts(&mut self) -> Vec<ArchivedPart> {
+        if self.state.is_empty() { std::mem::take(&mut self.parts) } else { Vec::new() }
     }
 
     /// Returns the index of the last entry that the snapshot covers.
@@ -121,13 +203,24 @@ impl Source {
         if let Some(heads) = self.read_heads() {
             return Ok(heads);
         }
-        if let Some(archived) = self.archived.take() {
-            return Ok(Chunk::Archived(archived));
+        if let Some(chunk) = self.ready.pop_front() {
+            return Ok(chunk);
         }
-        let Some(page) = self.commands.next_page(CHUNK_BYTES)? else { return Ok(Chunk::End) };
+        let page = self.commands.as_mut().map(|it| it.next_page(CHUNK_BYTES)).transpose()?;
+        let Some(page) = page.flatten() else {
+            self.commands = None;
+            self.ready = self.read_views().unwrap_or_default();
+            return Ok(self.ready.pop_front().unwrap_or(Chunk::End));
+        };
         // The state has the whole effect of the other commands.
         let is_read = |it: &Command| matches!(it, Command::Local { .. } | Command::Import { .. });
         Ok(Chunk::Commands(page.into_iter().filter(is_read).filter_map(&mut self.edit).collect()))
+    }
+
+    fn read_views(&mut self) -> Option<VecDeque<Chunk>> {
+        let Views { shard, states, copy } = self.views.as_mut()?;
+        let batch = copy.get_or_insert_with(|| states.copy()).next(|| shard.region(Reach::of))?;
+        Some(in_pieces(batch, Chunk::Views))
     }
 
     fn read_heads(&mut self) -> Option<Chunk> {
@@ -141,6 +234,16 @@ impl Source {
         self.heads = Some((listing, left));
         Some(Chunk::Heads(heads))
     }
+}
+
+/// Returns the chunks for a content of any size. `last` makes the last one.
+fn in_pieces(mut content: Bytes, last: fn(Bytes) -> Chunk) -> VecDeque<Chunk> {
+    let mut chunks = VecDeque::new();
+    while content.len() > 2 * CHUNK_BYTES {
+        chunks.push_back(Chunk::Piece(content.split_to(CHUNK_BYTES)));
+    }
+    chunks.push_back(last(content));
+    chunks
 }
 
 impl Iterator for Source {

@@ -4,6 +4,8 @@
 //! manifest. Each node, also the leader, then finds it, and [offloads](offload) its own copy of those positions. The leader
 //! [removes](sweep) the objects that no node reads any more.
 
+mod copy;
+mod join;
 mod offload;
 mod published;
 mod sweep;
@@ -24,6 +26,7 @@ use crate::archive::ManifestId;
 use crate::archive::cache::Cached;
 use crate::archive::marker::Marker;
 
+pub use copy::commands_in_copy;
 pub(super) use offload::Sharing;
 pub use offload::{Obstacle, Offload};
 pub use published::Published;

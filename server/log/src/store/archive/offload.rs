@@ -6,13 +6,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use anabranch_core::codec::{DecodeError, Reader};
 use anabranch_core::{Command, Format};
-use bytes::Bytes;
 
 use super::Published;
 use crate::disk::OpenMode;
-use crate::store::manifest::{Archived, Manifest, Part, decode_parts, encode_parts};
+use crate::store::manifest::{Archived, Manifest, Part};
 use crate::store::snapshot::failed;
 use crate::store::{Commands, SnapshotWriter, Store, StoreError};
 
@@ -25,7 +23,7 @@ pub(in crate::store) enum Sharing {
     None,
     /// Its parts are for the archive. The ids of their objects are made from these bytes.
     Upload { random: u128 },
-    /// Its first parts are those of a manifest. `left` has those that it has not reached yet.
+    /// Its first parts are those of a manifest. `left` has those whose index files it still lacks.
     Follow { head: Archived, left: VecDeque<Part>, is_same_series: bool, has_purged: bool },
 }
 
@@ -36,8 +34,8 @@ impl Sharing {
         Some((random ^ u128::from(position)).to_le_bytes())
     }
 
-    /// Returns true if the archive has the next command.
-    pub(in crate::store) fn has_next(&self) -> bool {
+    /// Returns true if an index file must still be downloaded.
+    pub(in crate::store) fn lacks_index(&self) -> bool {
         matches!(self, Self::Follow { left, .. } if !left.is_empty())
     }
 }
@@ -120,17 +118,6 @@ impl Store {
         let rest = || self.live_commands(boundaries[..nth].last(), end.entry);
         Ok(Some((end.entry, (position < end.frontier.next_position).then(rest))))
     }
-
-    /// Returns the description of the parts in the archive, for [`SnapshotWriter::leave_in_archive`] on another node of
-    /// the region.
-    pub fn describe_archived(&self) -> Option<Bytes> {
-        let parts = self.parts();
-        let manifest = parts.manifest()?;
-        let mut out = Vec::new();
-        manifest.archived.as_ref()?.encode(&mut out);
-        encode_parts(manifest.archived_parts(), &mut out);
-        Some(out.into())
-    }
 }
 
 impl Offload {
@@ -177,38 +164,8 @@ fn cut(mut command: Command, start: u64) -> Option<Command> {
 }
 
 impl SnapshotWriter {
-    /// Takes the result of [`Store::describe_archived`], before the first command. The commands of these parts are then
-    /// checked, but not stored. Does nothing if this store has no archive.
-    ///
-    /// # Errors
-    /// The description cannot be decoded, or comes too late.
-    pub fn leave_in_archive(&mut self, description: Bytes) -> Result<(), DecodeError> {
-        let mut reader = Reader::new(description);
-        let head = Archived::decode(&mut reader)?;
-        let left = VecDeque::from(decode_parts(&mut reader)?);
-        let position = self.frontier.next_position;
-        if position > 0 || left.is_empty() || !left.iter().all(Part::is_archived) {
-            return Err(DecodeError::Invalid { what: "start of archived parts", value: position });
-        }
-        if self.draft.store.shared.live.log.archive().is_some() {
-            self.sharing = Sharing::Follow { head, left, is_same_series: false, has_purged: true };
-        }
-        Ok(())
-    }
-
-    /// Takes the next part of the archive, if the commands have reached its end.
-    pub(in crate::store) fn take_reached(&mut self) -> Result<(), StoreError> {
-        let Sharing::Follow { left, .. } = &mut self.sharing else { return Ok(()) };
-        let position = self.frontier.next_position;
-        match left.pop_front_if(|part| part.positions().end <= position) {
-            Some(part) if *part.end == self.frontier => self.take_archived(part),
-            Some(_) => Err(self.discontinuous()),
-            None => Ok(()),
-        }
-    }
-
     /// Adds a part of the archive, and downloads its index file. A reader rebuilds that if it is damaged.
-    fn take_archived(&mut self, part: Part) -> Result<(), StoreError> {
+    pub(super) fn take_archived(&mut self, part: Part) -> Result<(), StoreError> {
         let shared = &self.draft.store.shared;
         let archive = shared.live.log.archive().ok_or(StoreError::NoArchive)?;
         let object = part.object.as_ref().expect("a manifest in the archive has only objects");

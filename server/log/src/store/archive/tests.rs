@@ -12,7 +12,7 @@ use anabranch_core::retention::Deleted;
 pub(in crate::store) use node::Node;
 use node::{CACHE_BYTES, life};
 
-use super::{ArchiveError, Obstacle};
+use super::{ArchiveError, Obstacle, commands_in_copy};
 use crate::archive::{Archive, MemoryArchive};
 use crate::index::Direction;
 use crate::store::{Compactor, Salvage, StoreError};
@@ -253,14 +253,36 @@ fn objects_that_were_undeleted_for_a_clone_stay() {
 }
 
 #[test]
-fn a_new_node_stores_no_command_of_the_archive() {
+fn the_copies_of_the_parts_have_all_archived_events() {
+    let (archive, node) = moved(&history());
+    let parts = node.store.archived_parts();
+    for part in &parts {
+        let copy = node.store.copy_part(part).unwrap();
+        let mut commands = node.store.commands_within(&part.positions(), node.store.first_live());
+        let pages = std::iter::from_fn(|| commands.next_page(1_000).unwrap());
+        assert_eq!(commands_in_copy(copy.clone().into()).unwrap(), Vec::from_iter(pages.flatten()));
+        assert!(commands_in_copy(copy[..copy.len() - 1].to_vec().into()).is_err());
+    }
+    let name = parts[0].object.as_ref().unwrap().name();
+    let mut flipped = archive.get(&name).unwrap().unwrap().to_vec();
+    flipped[100] ^= 1;
+    archive.replace(&name, flipped.into()).unwrap();
+    assert!(node.store.copy_part(&parts[0]).unwrap_err().is_of_archive());
+}
+
+#[test]
+fn a_new_node_needs_no_command_of_the_archive() {
     let history = history();
     let (archive, giver) = moved(&history);
     for has_archive in [true, false] {
         let mut node = Node::new(&archive, &History::new(1), 3_000);
         node.options.archive.take_if(|_| !has_archive);
         node.restart();
+        let reads = archive.reads();
         node.install(&giver);
+        if has_archive {
+            assert_eq!(archive.reads() - reads, giver.store.archived_parts().len() as u64);
+        }
         assert_eq!(node.store.manifest_id(), giver.store.manifest_id().filter(|_| has_archive));
         assert_eq!(node.store.archived_bytes() > 0, has_archive);
         node.restart();
@@ -349,6 +371,17 @@ fn compaction_names_the_archived_parts_with_deleted_payloads_and_reads_each_once
     };
     assert_eq!(wasteful, parts.filter(has_deleted).map(|it| it.positions().start).collect());
     assert!(!wasteful.is_empty() && archive.reads() == reads);
+
+    let mut new = Node::new(&archive, &History::new(1), 3_000);
+    new.install(&node);
+    let reads = archive.reads();
+    let findings = compactor.hand_over().unwrap();
+    let mut compactor = Compactor::take_over(new.store.clone(), findings).unwrap();
+    compactor.begin(deleted("cart-1")).unwrap();
+    while !compactor.is_done() {
+        compactor.step(&|| ()).unwrap();
+    }
+    assert_eq!((compactor.wasteful(), archive.reads()), (wasteful, reads));
 }
 
 /// An archive in which one read waits twice for the test.

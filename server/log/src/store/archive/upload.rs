@@ -9,17 +9,14 @@ use anabranch_core::format::Format;
 use anabranch_core::planted::{self, Bug};
 use bytes::Bytes;
 
+use super::copy::read_records;
 use super::published::{Published, Replaced};
 use super::{ArchiveError, Archiver, Found, Sharing, Urgency};
-use crate::archive::part::{PartObject, file_with};
+use crate::archive::part::PartObject;
 use crate::disk::{Disk, OpenMode};
 use crate::store::manifest::{Archived, Part};
-use crate::store::records::{blocks_in, segment_id};
 use crate::store::snapshot::failed;
 use crate::store::{SnapshotWriter, StoreError};
-
-/// Bytes of records that the check of a new part holds at a time.
-const CHECK_BYTES: usize = 1 << 20;
 
 impl Archiver {
     /// Begins the parts for the next manifest. `random` makes their names unique.
@@ -52,7 +49,8 @@ impl Archiver {
                 append(&*shared.disk, file, &mut content).map_err(failed)?;
             }
             let content = Bytes::from(content);
-            check_records(part, id, content.clone())?;
+            // The disk may have damaged it, and it is about to become the only copy.
+            read_records(id, part.entries(), content.slice(..part.bytes as usize), |_| Ok(()))?;
             let object = PartObject::of(found.next.clone(), id, &content);
             self.unpublished.push(object.name());
             self.archive.store.create(&object.name(), content)?;
@@ -160,14 +158,4 @@ fn append(disk: &dyn Disk, path: &Path, content: &mut Vec<u8>) -> io::Result<()>
     let start = content.len();
     content.resize(start + file.len()? as usize, 0);
     file.read_exact_at(0, &mut content[start..])
-}
-
-/// Reads all records of a new part. The disk may have damaged it, and it is about to become the only copy.
-fn check_records(part: &Part, id: [u8; 16], content: Bytes) -> Result<(), StoreError> {
-    let blocks = blocks_in(Ok(Some(file_with(content))), segment_id(part, id), part.bytes)?;
-    let mut entries = part.entries();
-    while !entries.is_empty() {
-        entries.start += blocks.read(entries.clone(), CHECK_BYTES)?.len().max(1) as u64;
-    }
-    Ok(())
 }

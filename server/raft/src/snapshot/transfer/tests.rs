@@ -13,6 +13,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Streaming};
 
+use bytes::Bytes;
+
 use super::*;
 use crate::machine::Resume;
 

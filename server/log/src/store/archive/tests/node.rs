@@ -219,15 +219,17 @@ impl Node {
     /// Takes the snapshot of another node.
     pub fn install(&mut self, giver: &Self) {
         let mut writer = self.store.begin_snapshot(Format::NEWEST).unwrap();
-        giver
-            .store
-            .describe_archived()
-            .into_iter()
-            .for_each(|it| writer.leave_in_archive(it).unwrap());
         let mut commands = giver.store.commands(giver.applied + 1);
+        if let Some(parts) =
+            giver.store.describe_archived().filter(|_| self.store.can_read_archive())
+        {
+            writer.leave_in_archive(parts).unwrap();
+            commands = giver.store.commands_after_archived(giver.applied + 1);
+        }
         while let Some(page) = commands.next_page(1_000).unwrap() {
             page.iter().filter(|it| it.events() > 0).for_each(|it| writer.push(it).unwrap());
         }
+        while writer.download_index().unwrap() {}
         let last = giver.store.id_of(giver.applied).unwrap().unwrap();
         writer.finish_install(last, giver.store.frontier().stamp, &[]).unwrap().commit().unwrap();
         self.log.purge_before(last.index + 1, Box::new(|done| done.unwrap()));
