@@ -7,6 +7,8 @@ use anabranch_core::{Command, DecodeError, Stamp};
 use anabranch_log::{Record, RecordKind};
 use bytes::Bytes;
 
+use crate::parts::Shared;
+
 const VERSION: u8 = 1;
 const BLANK: u8 = 1;
 const COMMAND: u8 = 2;
@@ -22,6 +24,8 @@ pub struct Chunk {
     /// Size of its file.
     pub bytes: u64,
     pub(crate) hash: blake3::Hash,
+    /// Present if its file is among the [parts](crate::parts).
+    pub(crate) shared: Option<Shared>,
 }
 
 impl Chunk {
@@ -49,7 +53,12 @@ impl Chunk {
 
     /// Describes a file.
     pub(crate) fn of(entries: Range<u64>, file: &[u8]) -> Self {
-        Self { entries, bytes: file.len() as u64, hash: blake3::hash(file) }
+        Self { entries, bytes: file.len() as u64, hash: blake3::hash(file), shared: None }
+    }
+
+    /// Returns true if it is the copy of a part in the archive. Such a file is read back before a manifest names it.
+    pub fn is_shared(&self) -> bool {
+        self.shared.is_some()
     }
 
     /// Decodes the file of this chunk. The records share its bytes.
@@ -65,6 +74,9 @@ impl Chunk {
 
     /// Returns the path within the backup. It contains the hash, so no chunk ever replaces a different one.
     pub(crate) fn file(&self) -> String {
+        if let Some(shared) = self.shared {
+            return shared.file(&self.hash);
+        }
         format!("chunks/{:020}-{}.chunk", self.entries.start, &self.hash.to_hex()[..32])
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::try_join;
 
 use crate::manifest::Anchor;
-use crate::{Chunk, Error, Manifest, Offered, Owner, Place};
+use crate::{Chunk, Error, Manifest, Offered, Owner, Part, Place};
 
 /// Size of a full chunk. A single entry may be larger.
 const CHUNK_BYTES: usize = 8 * 1024 * 1024;
@@ -29,6 +29,10 @@ pub trait Source {
     /// # Errors
     /// [`Error::Source`].
     fn snapshot(&self) -> impl Future<Output = Result<Offered, Error>>;
+    /// Returns the parts that a snapshot would name now.
+    fn parts(&self) -> Vec<Part> {
+        Vec::new()
+    }
     /// Returns the index after the last entry that a backup has to hold.
     fn end(&self) -> u64;
     /// Reads entries from `first` on.

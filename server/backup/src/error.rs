@@ -81,6 +81,11 @@ pub enum Error {
         /// Nearest later one.
         next: Stamp,
     },
+    /// The backup names shared files, but is not in a generation beside them.
+    #[error(
+        "the backup needs the directory `parts` beside its own; name the directory that has both"
+    )]
+    NoGeneration,
     /// Another process has written the same file.
     #[error("another process has written to the same place meanwhile")]
     Overtaken,

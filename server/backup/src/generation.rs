@@ -3,6 +3,7 @@
 //! ```text
 //! <number>-<incarnation>/         a backup
 //! <number>-<incarnation>/whole    two times in Unix milliseconds; absent until the first copy is complete
+//! parts/                          files that the generations share, see [`parts`](crate::parts)
 //! ```
 
 use anabranch_core::{Incarnation, Stamp};
@@ -38,7 +39,7 @@ impl Generation {
         format!("{:06}-{}", self.number, self.life)
     }
 
-    fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         let (number, life) = name.split_once('-')?;
         let life = Incarnation(u128::from_str_radix(life, 16).ok()?);
         Some(Self { number: number.parse().ok()?, life, whole: None })
@@ -102,11 +103,22 @@ impl Place {
 
     /// Removes those of `all` generations that no time from `from_ms` on needs. The newest whole one always stays.
     pub async fn prune(&self, all: &[Generation], from_ms: u64) -> Result<(), Error> {
+        let (mut doomed, mut kept) = (Vec::new(), Vec::new());
         for (nth, generation) in all.iter().enumerate() {
             let mut later = all[nth + 1..].iter().filter_map(|later| later.whole);
-            if later.any(|later| generation.whole.is_none() || later.since_ms <= from_ms) {
-                self.discard(generation).await?;
-            }
+            let goes = later.any(|later| generation.whole.is_none() || later.since_ms <= from_ms);
+            if goes { &mut doomed } else { &mut kept }.push(*generation);
+        }
+        if doomed.is_empty() {
+            return Ok(());
+        }
+        // The folders go last, so that a run which is interrupted is repeated.
+        for generation in &doomed {
+            self.remove(&generation.marker()).await?;
+        }
+        self.prune_parts(&kept).await?;
+        for generation in &doomed {
+            self.discard(generation).await?;
         }
         Ok(())
     }

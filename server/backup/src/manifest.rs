@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::Error;
 use crate::chunk::{Chunk, command_in, expect};
 use crate::pages::PAGE_CHUNKS;
+use crate::parts::Shared;
 use crate::snapshot::Snapshot;
 
 pub(crate) const FILE: &str = "manifest";
@@ -18,6 +19,10 @@ const VERSION: u8 = 1;
 const PAGED: u8 = 2;
 /// Version of a manifest that begins with a snapshot. It may have pages too.
 const FROM_SNAPSHOT: u8 = 3;
+/// Version of a manifest whose snapshot has shared files.
+const WITH_PARTS: u8 = 4;
+/// Stands in the place of a chunk's end, before the name of a shared file.
+const SHARED: u64 = 0;
 
 /// Owner of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -161,6 +166,7 @@ impl Manifest {
     /// Encodes the manifest, followed by the hash of these bytes.
     pub(crate) fn encode(&self) -> Bytes {
         let version = match self.snapshot {
+            Some(_) if self.parts(0).0.iter().any(Chunk::is_shared) => WITH_PARTS,
             Some(_) => FROM_SNAPSHOT,
             None if self.pages.is_empty() => VERSION,
             None => PAGED,
@@ -190,7 +196,7 @@ impl Manifest {
         if blake3::hash(&file) != *hash {
             return Err(Error::Damaged { file: FILE.to_owned() });
         }
-        let version = file.first().map_or(VERSION, |byte| (*byte).clamp(VERSION, FROM_SNAPSHOT));
+        let version = file.first().map_or(VERSION, |byte| (*byte).clamp(VERSION, WITH_PARTS));
         let mut reader = Reader::new(file);
         expect(&mut reader, "version of the manifest", version.into())?;
         let cluster = reader.text("cluster")?.to_string();
@@ -199,7 +205,7 @@ impl Manifest {
         for anchor in &mut manifest.anchors {
             *anchor = Anchor::decode(&mut reader)?;
         }
-        if version == FROM_SNAPSHOT {
+        if version >= FROM_SNAPSHOT {
             manifest.snapshot = Some(Snapshot::decode(&mut reader)?);
         }
         if version >= PAGED {
@@ -216,6 +222,11 @@ impl Manifest {
 pub(crate) fn put_chunks(out: &mut Vec<u8>, chunks: &[Chunk]) {
     out.put_varint(chunks.len() as u64);
     for chunk in chunks {
+        if let Some(Shared { generation, id }) = chunk.shared {
+            out.put_varint(SHARED);
+            out.put_u32(generation);
+            out.put_u128(id);
+        }
         out.put_varint(chunk.entries.end);
         out.put_varint(chunk.bytes);
         out.put(chunk.hash.as_bytes());
@@ -226,8 +237,15 @@ pub(crate) fn put_chunks(out: &mut Vec<u8>, chunks: &[Chunk]) {
 pub(crate) fn read_chunks(reader: &mut Reader, chunks: &mut Vec<Chunk>) -> Result<(), DecodeError> {
     for _ in 0..reader.count("chunks", blake3::OUT_LEN)? {
         let first = chunks.last().map_or(1, |chunk| chunk.entries.end);
+        let (mut end, mut shared) = (reader.varint("end of a chunk")?, None);
+        if end == SHARED {
+            shared =
+                Some(Shared { generation: reader.u32("generation")?, id: reader.u128("part")? });
+            end = reader.varint("end of a chunk")?;
+        }
         chunks.push(Chunk {
-            entries: first..reader.varint("end of a chunk")?,
+            entries: first..end,
+            shared,
             bytes: reader.varint("size of a chunk")?,
             hash: reader.array("hash of a chunk")?.into(),
         });

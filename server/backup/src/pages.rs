@@ -7,8 +7,8 @@ use crate::{Chunk, Error, Manifest, Place};
 
 /// Number of chunks in a page.
 pub(crate) const PAGE_CHUNKS: usize = if cfg!(test) { 50 } else { 65_536 };
-/// Largest page. A chunk takes two varints and a hash.
-const PAGE_BYTES_MAX: u64 = PAGE_CHUNKS as u64 * 64;
+/// Largest page. A chunk takes two varints, a hash, and perhaps the name of a shared file.
+const PAGE_BYTES_MAX: u64 = PAGE_CHUNKS as u64 * 80;
 
 pub(crate) fn file(hash: &blake3::Hash) -> String {
     format!("pages/{hash}.page")

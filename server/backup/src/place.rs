@@ -122,6 +122,20 @@ impl Place {
         Self { prefix: format!("{}/{name}", self.prefix), ..self.clone() }
     }
 
+    /// Returns the place that this one is inside of, and its name there.
+    pub(crate) fn parent(&self) -> Result<(Self, String), Error> {
+        let prefix = self.prefix.trim_matches('/');
+        if !prefix.is_empty() {
+            let (above, name) = prefix.rsplit_once('/').unwrap_or(("", prefix));
+            return Ok((Self { prefix: format!("/{above}"), ..self.clone() }, name.to_owned()));
+        }
+        let split = |folder: &'_ PathBuf| {
+            Some((folder.parent()?.to_str()?.to_owned(), folder.file_name()?.to_str()?.to_owned()))
+        };
+        let (above, name) = self.folder.as_ref().and_then(split).ok_or(Error::NoGeneration)?;
+        Ok((Self::open(&above)?, name))
+    }
+
     /// Returns the place of a shard's backup. Those of further shards are inside that of the first one.
     pub fn of_shard(&self, shard: u16) -> Self {
         if shard == 0 { self.clone() } else { self.child(&format!("shard-{shard}")) }
@@ -186,12 +200,16 @@ impl Place {
             self.put_pages(manifest).await?;
         }
         let bytes = readable(manifest::FILE, manifest.encode(), MANIFEST_BYTES_MAX)?;
-        let mut files: Vec<_> = manifest.chunks[first_new..].iter().map(Chunk::file).collect();
+        let new = &manifest.chunks[first_new..];
+        let mut files = Vec::from_iter(new.iter().filter(|it| !it.is_shared()).map(Chunk::file));
         files.extend(manifest.pages[pages_before..].iter().map(pages::file));
         for file in files {
             if !self.has(&file).await? {
                 return Err(Error::Missing { file });
             }
+        }
+        if let Some(file) = self.missing_part(new).await? {
+            return Err(Error::Missing { file });
         }
         self.put(manifest::FILE, bytes.clone()).await?;
         Ok(bytes)
@@ -213,7 +231,7 @@ impl Place {
 
     pub(crate) async fn read_chunk(&self, chunk: &Chunk) -> Result<Bytes, Error> {
         let file = chunk.file();
-        let bytes = self.get(&file, chunk.bytes).await?;
+        let bytes = self.home_of(chunk)?.get(&file, chunk.bytes).await?;
         if blake3::hash(&bytes) != chunk.hash {
             return Err(Error::Damaged { file });
         }

@@ -3,12 +3,15 @@
 //! A backup that falls behind the log's first entry begins again with a snapshot. It keeps its earlier manifest, so
 //! earlier times can still be restored.
 
+use std::ops::Range;
+
 use anabranch_core::codec::{Put, Reader};
 use anabranch_core::{DecodeError, Incarnation, Stamp};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 
+use crate::parts::{Part, Parts};
 use crate::place::MANIFEST_BYTES_MAX;
 use crate::{Chunk, Error, Manifest, Place, Source};
 
@@ -19,7 +22,15 @@ pub struct Offered {
     /// Stamp of its newest event.
     pub newest: Stamp,
     /// Its chunks. The stream yields an error unless it has yielded all of them.
-    pub chunks: BoxStream<'static, Result<Bytes, Error>>,
+    pub chunks: BoxStream<'static, Result<Piece, Error>>,
+}
+
+/// Next chunks of a snapshot.
+pub enum Piece {
+    /// The bytes of one.
+    Chunk(Bytes),
+    /// Those of parts in the archive. Only a generation can take them.
+    Parts(Vec<Part>),
 }
 
 /// Snapshot with which a manifest begins.
@@ -66,12 +77,23 @@ impl Place {
         source: &impl Source,
         present: Option<Bytes>,
     ) -> Result<Manifest, Error> {
+        // This may take days. Meanwhile, the source need not hold on to a snapshot and the entries after it.
+        let mut shared = None;
+        self.put_parts(&mut shared, source.parts(), 0..0).await?;
         let Offered { entry, newest, mut chunks } = source.snapshot().await?;
         let mut manifest = Manifest { newest, ..Manifest::new(source.owner().clone()) };
-        while let Some(bytes) = chunks.try_next().await? {
-            let chunk = Chunk::of(manifest.end()..entry + 1, &bytes);
-            self.put(&chunk.file(), bytes).await?;
-            manifest.chunks.push(chunk);
+        while let Some(piece) = chunks.try_next().await? {
+            let entries = manifest.end()..entry + 1;
+            match piece {
+                Piece::Chunk(bytes) => {
+                    let chunk = Chunk::of(entries, &bytes);
+                    self.put(&chunk.file(), bytes).await?;
+                    manifest.chunks.push(chunk);
+                }
+                Piece::Parts(parts) => {
+                    manifest.chunks.extend(self.put_parts(&mut shared, parts, entries).await?);
+                }
+            }
         }
         let earlier = present.as_deref().map(blake3::hash);
         if let Some((hash, file)) = earlier.zip(present) {
@@ -80,6 +102,19 @@ impl Place {
         let chunks = manifest.chunks.len();
         manifest.snapshot = Some(Snapshot { chunks, newest, life: source.life(), earlier });
         Ok(manifest)
+    }
+
+    async fn put_parts(
+        &self,
+        shared: &mut Option<Parts>,
+        parts: Vec<Part>,
+        entries: Range<u64>,
+    ) -> Result<Vec<Chunk>, Error> {
+        match shared {
+            _ if parts.is_empty() => Ok(Vec::new()),
+            Some(shared) => shared.put(parts, entries).await,
+            None => shared.insert(Parts::of(self).await?).put(parts, entries).await,
+        }
     }
 
     /// Returns the manifest that the backup had before the snapshot of `manifest`.

@@ -1,7 +1,10 @@
 //! Tests with a log in memory, and a backup in a folder.
 
+mod parts;
+
 use std::fs;
 use std::path::Path;
+use std::sync::{Arc, Mutex};
 
 use anabranch_core::bundle::BundleHeader;
 use anabranch_core::{
@@ -21,14 +24,24 @@ struct Log {
     unreadable_from: u64,
     life: u64,
     first: u64,
+    /// Ids of the parts in its archive, and of those that were read.
+    archived: Vec<u128>,
+    downloads: Arc<Mutex<Vec<u128>>>,
 }
 
 impl Log {
     /// Returns a log with every kind of entry. Entry 2 begins the life, and entry 3 has the payload.
     fn new(life: u64, payload: &'static str) -> Self {
         let owner = Owner { cluster: "shop".into(), region: "eu".parse().unwrap() };
-        let mut log =
-            Self { owner, records: Vec::new(), unreadable_from: u64::MAX, life, first: 1 };
+        let mut log = Self {
+            owner,
+            records: Vec::new(),
+            unreadable_from: u64::MAX,
+            life,
+            first: 1,
+            archived: Vec::new(),
+            downloads: Arc::default(),
+        };
         log.push(RecordKind::Membership, "members".into());
         log.push(
             RecordKind::Command,
@@ -85,8 +98,21 @@ impl Source for Log {
     /// Covers all entries but the last. Its time rises with the first entry.
     async fn snapshot(&self) -> Result<Offered, Error> {
         let chunks = [Ok("state".into()), self.read(self.first, 0).await.map(|_| "events".into())];
+        let mut chunks = Vec::from_iter(chunks.map(|chunk| chunk.map(Piece::Chunk)));
+        chunks.insert(1, Ok(Piece::Parts(self.parts())));
         let newest = Stamp(self.first << 40);
         Ok(Offered { entry: self.end() - 2, newest, chunks: stream::iter(chunks).boxed() })
+    }
+    fn parts(&self) -> Vec<Part> {
+        let part = |&id: &u128| {
+            let downloads = self.downloads.clone();
+            let read = async move {
+                downloads.lock().unwrap().push(id);
+                Ok(format!("part {id}").into())
+            };
+            Part { id, read: Box::pin(read) }
+        };
+        self.archived.iter().map(part).collect()
     }
     fn end(&self) -> u64 {
         self.records.len() as u64 + 1
@@ -318,7 +344,7 @@ async fn generations_are_pruned_only_once_a_later_one_covers_the_time() {
 #[tokio::test]
 async fn a_file_is_not_replaced_if_another_process_has_written_it() {
     let (_folder, local, _) = backed_up().await;
-    let store = std::sync::Arc::new(object_store::memory::InMemory::new());
+    let store = Arc::new(object_store::memory::InMemory::new());
     for place in [Place { store, folder: None, ..local.clone() }, local] {
         let first = place.replace("keys", None, "a".into()).await.unwrap();
         place.replace("keys", Some(first.clone()), "ab".into()).await.unwrap();

@@ -208,8 +208,9 @@ impl Schedule {
         self.copy_to(backup).await?;
         for shard in &self.sources.shards {
             let backup = backup.of_shard(shard.id().0);
-            let manifest = backup.manifest().await?;
-            let mut files = backup.read_files(&manifest.chunks);
+            let mut chunks = backup.manifest().await?.chunks;
+            chunks.retain(|chunk| !chunk.is_shared());
+            let mut files = backup.read_files(&chunks);
             while files.try_next().await?.is_some() {}
         }
         Ok(())

@@ -71,7 +71,11 @@ async fn read(place: &Place, shards: u16, search: &dyn Fn(&[u8])) -> anyhow::Res
         let (snapshot, entries) = manifest.parts(0);
         for chunk in place.read_files(snapshot).try_collect::<Vec<_>>().await? {
             search(&chunk);
-            commands_in(chunk)?.into_iter().for_each(&mut take);
+            for command in commands_in(chunk)? {
+                // The copy of a part is compressed.
+                search(&command.encode());
+                take(command);
+            }
         }
         for record in place.read(entries).try_concat().await? {
             search(&record.payload);

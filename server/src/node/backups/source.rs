@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_backup::{Error, Offered, Owner, Place, Source, Writer};
+use anabranch_backup::{Error, Offered, Owner, Part, Piece, Place, Source, Writer};
 use anabranch_core::atlas::members::{Change, Decided};
 use anabranch_core::{Incarnation, Region};
 use anabranch_gossip::LiveTls;
@@ -20,6 +20,7 @@ use crate::env::{Net, Storage, blocking, dial_node, pinging_endpoint};
 use crate::keys::{FILE, Saved, SavedObject};
 use crate::node::{Environment, Node};
 use crate::shard::Shard;
+use crate::shard::snapshot::ArchivedPart;
 
 /// Time in which this node has to catch up with the leader of a shard.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
@@ -188,6 +189,12 @@ fn unreadable(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Err
     Error::Source(error.into())
 }
 
+fn lazy(part: ArchivedPart) -> Part {
+    let id = part.id;
+    let read = async move { blocking(move || part.read()).await.map_err(unreadable) };
+    Part { id, read: Box::pin(read) }
+}
+
 impl Source for LocalLog<'_> {
     fn owner(&self) -> &Owner {
         &self.of.owner
@@ -202,16 +209,25 @@ impl Source for LocalLog<'_> {
         self.end
     }
 
+    fn parts(&self) -> Vec<Part> {
+        self.shard.archived_parts().into_iter().map(lazy).collect()
+    }
+
     async fn snapshot(&self) -> Result<Offered, Error> {
         let shard = self.shard.clone();
-        let source = blocking(move || shard.snapshot()).await.map_err(unreadable)?;
+        let source = blocking(move || shard.snapshot_with_parts()).await.map_err(unreadable)?;
         // The snapshot may reach beyond `end`.
         self.of.save_keys().await.map_err(unreadable)?;
         let entry = source.index();
         let newest = source.newest_stamp();
         let chunks = stream::try_unfold(source, |mut source| {
             blocking(move || {
-                Ok(source.next().transpose().map_err(unreadable)?.map(|chunk| (chunk, source)))
+                let parts = source.take_parts();
+                if !parts.is_empty() {
+                    return Ok(Some((Piece::Parts(parts.into_iter().map(lazy).collect()), source)));
+                }
+                let chunk = source.next().transpose().map_err(unreadable)?;
+                Ok(chunk.map(|chunk| (Piece::Chunk(chunk), source)))
             })
         });
         Ok(Offered { entry, newest, chunks: chunks.boxed() })

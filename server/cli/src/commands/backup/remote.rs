@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anabranch_backup::{Error, Offered, Owner, Source};
+use anabranch_backup::{Error, Offered, Owner, Piece, Source};
 use anabranch_core::{Incarnation, Stamp};
 use anabranch_log::{Record, RecordKind};
 use anabranch_proto::internal::backup_client::BackupClient;
@@ -89,7 +89,8 @@ impl RemoteLog {
         let CopySnapshotResponse { entry, newest, chunk } =
             answers.try_next().await?.context("the node sent an empty snapshot")?;
         let chunks = stream::iter([Ok(chunk)]).chain(answers.map_ok(|answer| answer.chunk));
-        let chunks = chunks.map_err(|error| Error::Source(error.into())).boxed();
+        let chunks =
+            chunks.map_ok(Piece::Chunk).map_err(|error| Error::Source(error.into())).boxed();
         Ok(Offered { entry, newest: Stamp(newest), chunks })
     }
 }

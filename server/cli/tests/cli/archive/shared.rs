@@ -88,6 +88,94 @@ async fn purged_events_leave_the_archive_and_a_new_node_stores_none_of_it() {
     at(&nodes[3], "archive verify --from-node 4");
 }
 
+/// Returns the files below a folder, sorted.
+fn files_in(path: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = std::fs::read_dir(path) else { return vec![path.to_owned()] };
+    let mut files = Vec::from_iter(entries.flatten().flat_map(|entry| files_in(&entry.path())));
+    files.sort();
+    files
+}
+
+#[tokio::test]
+async fn a_new_node_gets_keys_and_aggregates_without_reading_the_archived_events() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes: [Region; 4] = Region::nodes(dir.path());
+    let [archive, ..] = nodes.each_ref().map(|node| tier(node, dir.path(), |_| ()));
+    nodes.iter().for_each(crate::forgetting::set_master_key);
+    nodes[..3].iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
+    fill(&nodes[0], &[]).await;
+    let definition = r#"{"category": "stock", "version": 1, "fields": {"on_hand": "pn-counter"},
+                         "on": {"Received": ["on_hand += $.count"]}}"#;
+    let client = client("eu", &nodes[0]);
+    client.define(definition).await.unwrap();
+    let receive = || client.append("stock-1", event("Received").payload(r#"{"count": 21}"#));
+    receive().await.unwrap();
+    for subject in ["stays", "goes"] {
+        at(
+            &nodes[0],
+            &format!("append user-1 Named --subject {subject} --data \"name-{subject}\""),
+        );
+    }
+    eventually("it forgets", || try_at(&nodes[0], "forget goes").is_ok());
+    fill(&nodes[0], &["first", "second", "third", "newer", "newest"]).await;
+    for node in &nodes[..3] {
+        eventually("the old events have moved", || has_moved(node, "third!"));
+    }
+    // The views are written every two seconds.
+    std::thread::sleep(Duration::from_secs(3));
+    let oldest = files_in(&archive).into_iter().find(|file| holds(file, "first!")).unwrap();
+    let whole = std::fs::read(&oldest).unwrap();
+    std::fs::write(&oldest, [&[0; 200], &whole[200..]].concat()).unwrap();
+
+    nodes[3].spawn(crate::anabranch::<&str>([]));
+    eventually("node 4 votes", || try_at(&nodes[0], "members --voters 1,2,3,4").is_ok());
+    receive().await.unwrap();
+    for _ in 0..2 {
+        eventually("node 4 has the aggregate", || {
+            try_at(&nodes[3], "aggregate get stock-1").is_ok_and(|it| it.contains("on_hand  42"))
+        });
+        nodes[3].kill();
+        nodes[3].spawn(crate::anabranch::<&str>([]));
+    }
+    std::fs::write(&oldest, whole).unwrap();
+    // No other node can bring the keys later.
+    nodes[..3].iter_mut().for_each(Region::kill);
+    eventually("node 4 reads the subjects", || {
+        let read = try_at(&nodes[3], "read --stream user-1").unwrap_or_default();
+        read.lines().count() == 2 && read.contains("name-stays") && !read.contains("name-goes")
+    });
+}
+
+#[tokio::test]
+async fn generations_of_a_backup_share_parts_and_restore_a_region_without_its_archive() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    eu.start();
+    fill(&eu, &["public", "secret", "more", "newer", "newest"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "more!"));
+    eu.stop();
+    let to = dir.path().join("backups");
+    std::fs::create_dir(&to).unwrap();
+    eu.configure(&format!("backup = {{ to = {to:?}, every = \"1s\", keep = \"1s\" }}"));
+    eu.start();
+    let (place, parts) = (to.join("eu"), to.join("eu/parts"));
+    eventually("the parts are copied", || parts.exists() && holds(&parts, "secret!"));
+    let public = || Vec::from_iter(files_in(&parts).into_iter().filter(|it| holds(it, "public!")));
+    eventually("it deletes", || try_at(&eu, "delete secret-1").is_ok());
+    let events = at(&eu, "read --all");
+    let first = public();
+    eventually("the deleted payloads leave the backups", || !holds(&place, "secret!"));
+    assert!(first.len() == 1 && public() == first);
+    destroy(&mut eu);
+    at(&eu, "backup verify");
+
+    std::fs::remove_dir_all(archive.join("eu")).unwrap();
+    at(&eu, &format!("restore {} --as installation", place.display()));
+    eu.start();
+    begins_with(&eu, "regional", &events);
+}
+
 #[tokio::test]
 async fn a_recovered_region_copies_its_parts_and_leaves_those_of_its_former_life() {
     let (dir, mut eu) = one_region();
