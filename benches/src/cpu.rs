@@ -61,6 +61,16 @@ pub fn peak(process: &str) -> anyhow::Result<u64> {
     of_status(&of(process, "status")?, "VmHWM")
 }
 
+/// Returns the number of bytes that a process has passed to `write` and its relatives.
+///
+/// # Errors
+/// As [`used_by`].
+pub fn written(process: &str) -> anyhow::Result<u64> {
+    let io = of(process, "io")?;
+    let bytes = io.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok());
+    bytes.with_context(|| format!("find the written bytes in {io:?}"))
+}
+
 /// Processor time of a process in nanoseconds, from the scheduler's counts for each thread.
 pub(crate) struct Stopwatch {
     process: String,

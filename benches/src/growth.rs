@@ -5,6 +5,7 @@
 mod aggregates;
 mod archive;
 mod bucket;
+mod copies;
 mod keys;
 mod load;
 mod reads;
@@ -112,7 +113,7 @@ enum Case {
     Aggregates,
     /// Memory and time to start, by keys of subjects
     Keys,
-    /// Bucket, disk and cold reads with tiered storage, by events
+    /// Bucket, disk, cold reads, backups and a new node with tiered storage, by events
     Archive,
 }
 

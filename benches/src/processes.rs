@@ -221,6 +221,17 @@ impl Processes {
         Ok(())
     }
 
+    /// Changes the configuration of a node. It reads that at its next start.
+    ///
+    /// # Errors
+    /// The file cannot be read or written.
+    pub fn edit(&self, place: Place, edit: impl FnOnce(&mut Config)) -> anyhow::Result<()> {
+        let file = self.data(place)?.with_extension("toml");
+        let mut config = Config::read(&file)?;
+        edit(&mut config);
+        Ok(fs::write(file, short_toml(&config)?)?)
+    }
+
     /// Puts proxies between two regions, and restarts both. The proxies work until the result is dropped.
     ///
     /// # Errors

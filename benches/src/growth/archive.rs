@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::bucket::{BUCKET, Bucket, Mode, UP};
 use super::store::{MIB, Store, busy_stream};
-use super::{Figures, GrowthArgs, figures};
+use super::{Figures, GrowthArgs, copies, figures};
 use crate::disasters::GIVE_UP_AFTER;
 use crate::processes::Launch;
 use crate::writers::{self, Load};
@@ -22,6 +22,10 @@ use crate::{disk, replay};
 const PROXY_AT: u16 = 299;
 const FAR: Mode = Mode::Delays(Duration::from_millis(30));
 const BATCH: u64 = 100;
+const SEGMENT_BYTES: u64 = 4 << 20;
+/// Aggregate of [`RARE`]. That stream does not expire, and the others have no aggregate: it would keep their stubs.
+const DEFINITION: &str = r#"{"category": "rare", "version": 1, "fields": {"orders": "pn-counter"},
+    "on": {"Ordered": ["orders += 1"]}}"#;
 /// Stream with one event in each fifth of the first half.
 const RARE: &str = "rare-1";
 const RARE_EVENTS: u64 = 5;
@@ -32,7 +36,7 @@ const NEVER: &str = "\"77h\"";
 const QUIET: Duration = Duration::from_secs(6);
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Moves half of the events without a delay, and half with one. Then reads them, and lets them expire.
+/// Moves half of the events without a delay, and half with one. Then reads and copies them, and lets them expire.
 pub async fn measure(
     args: &GrowthArgs,
     mut launch: Launch,
@@ -43,21 +47,22 @@ pub async fn measure(
     let prefix = format!("growth-{}-{events}", std::process::id());
     let to = format!("s3://{BUCKET}/{prefix}");
     launch.common.archive = Some(Archive { to, after: Span::millis(0), ..Archive::default() });
-    launch.common.log.segment_size = Size(4 << 20);
+    launch.common.log.segment_size = Size(SEGMENT_BYTES);
     launch.common.log.compact_every = OFTEN.trim_matches('"').parse()?;
     launch.common.log.purge_after = Span::millis(1_000);
     let mut store = Store::start(args, launch).await?;
 
     bucket.set(Mode::Absent);
+    store.client.define(DEFINITION).await?;
     fill(&store, 0..events / 2).await?;
-    store.rest().await?;
+    await_compression(&store).await?;
     let sealed = store.sealed()?;
     let near = upload(&store, &bucket, UP).await?;
     let moved: u64 = sealed[..sealed.len() - store.sealed()?.len()].iter().sum();
     let over_disk = bucket.bytes(&prefix).await? / moved as f64;
     bucket.set(Mode::Absent);
     fill(&store, events / 2..events).await?;
-    store.rest().await?;
+    await_compression(&store).await?;
     let far = upload(&store, &bucket, FAR).await?;
     let full = bucket.bytes(&prefix).await?;
     let mut all = figures(&[
@@ -72,6 +77,9 @@ pub async fn measure(
         "p99 of appends while the bucket hangs, over normal".into(),
         hang(&store, &bucket).await?,
     ));
+    all.extend(copies::backups(&mut store).await?);
+    let (of_node, _process) = copies::new_node(&mut store, &bucket, RARE).await?;
+    all.extend(of_node);
     all.push((
         "bucket after all events have expired, over before".into(),
         expire(&store, &bucket, &prefix, full).await? / full,
@@ -101,6 +109,16 @@ async fn fill(store: &Store, numbers: Range<u64>) -> anyhow::Result<()> {
             .await?;
     }
     Ok(())
+}
+
+/// Waits until all sealed segments are compressed.
+async fn await_compression(store: &Store) -> anyhow::Result<()> {
+    let began = Instant::now();
+    while store.sealed()?.iter().any(|bytes| *bytes > SEGMENT_BYTES / 2) {
+        ensure!(began.elapsed() < GIVE_UP_AFTER, "the segments are not compressed");
+        sleep(LOOK).await;
+    }
+    store.rest().await.map(drop)
 }
 
 /// Lets the node reach the bucket. Returns the plain bytes that it moves in a second, from its first request on.
@@ -203,9 +221,9 @@ async fn hang(store: &Store, bucket: &Bucket) -> anyhow::Result<f64> {
     Ok(hanging / normal)
 }
 
-/// Lets all events expire. Returns the size of the bucket once it has stopped shrinking.
+/// Lets all events but those of [`RARE`] expire. Returns the size of the bucket once it has stopped shrinking.
 async fn expire(store: &Store, bucket: &Bucket, prefix: &str, full: f64) -> anyhow::Result<f64> {
-    for category in ["busy", "rare", "load"] {
+    for category in ["busy", "load"] {
         let rule = Rule::new(None, Some(1_000))?;
         store.client.set_retention(Scope::Category(category.into()), rule).await?;
     }
