@@ -28,7 +28,10 @@ impl Schedule {
         let log = Log { first, archived: archived.to_vec(), ..log };
         copy(&log, backup).await.unwrap();
         assert_eq!(parts_in(backup, &backup.manifest().await.unwrap()).await, archived);
-        log.downloads.lock().unwrap().clone()
+        // Several are copied at the same time.
+        let mut downloads = log.downloads.lock().unwrap().clone();
+        downloads.sort_unstable();
+        downloads
     }
 
     /// Makes a whole generation. Its number is also its time.
