@@ -57,7 +57,7 @@ pub(super) trait Handler: Send + 'static {
     fn watched(&self) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
-    /// Returns the states that it writes, unless it has only a [share](SharedStates::share) of them.
+    /// Returns the states, if its passes also load the copy of another node.
     fn states(&self) -> Option<Arc<SharedStates>> {
         None
     }

@@ -66,7 +66,7 @@ impl SharedStates {
         self.removals.load(Ordering::SeqCst)
     }
 
-    /// Returns the states for a follower that does not compare [`removals`](Self::removals) itself.
+    /// Returns the states for one follower. They fail once another follower has removed everything.
     pub fn share(self: &Arc<Self>) -> Arc<dyn States> {
         let _steady = self.removing.read();
         Arc::new(Share { all: Arc::clone(self), removals: self.removals().into() })

@@ -48,6 +48,8 @@ pub(super) struct Follower<V> {
     keys: Keys,
     states: Arc<SharedStates>,
     removals: u64,
+    /// Takes all writes. It refuses them once another view has removed the rows that they rest on.
+    share: Arc<dyn States>,
     board: Arc<Board<Found>>,
     way: Way,
     /// Events that were searched. They are a cut of the order, so its next position is their number.
@@ -88,6 +90,7 @@ impl<V: View> Follower<V> {
             order,
             keys: Keys::new(shard, order),
             removals: states.removals(),
+            share: states.share(),
             recents: Recents::new(&states.budget()),
             boundaries: Boundaries::default(),
             recall_from: 0,
@@ -155,6 +158,7 @@ impl<V: View> Follower<V> {
 
     fn begin_anew(&mut self) {
         self.removals = self.states.removals();
+        self.share = self.states.share();
         self.begin(Kept::default());
         self.spoiled = true;
     }
@@ -270,7 +274,7 @@ impl<V: View> Follower<V> {
                 &self.stable
             };
             let (against, oldest) =
-                self.recents.with(&*self.states, &self.keys, stream, stable, |recent| {
+                self.recents.with(&*self.share, &self.keys, stream, stable, |recent| {
                     (recent.feed(&run, position, context), recent.oldest())
                 })?;
             if is_new && !against.is_empty() {
@@ -471,8 +475,8 @@ impl<V: View> Handler for Follower<V> {
         let from = self.rewind.from(&self.stable, &self.walked);
         let next = self.walked.events();
         let oldest = from.events();
-        self.recents.tidy(&*self.states, &self.keys, &self.stable, next, oldest)?;
-        self.notes.tidy(&*self.states, &self.keys, oldest)?;
+        self.recents.tidy(&*self.share, &self.keys, &self.stable, next, oldest)?;
+        self.notes.tidy(&*self.share, &self.keys, oldest)?;
         if next < self.done.events() {
             return Ok(());
         }
@@ -492,7 +496,7 @@ impl<V: View> Handler for Follower<V> {
         changes.push(self.progress());
         // The progress comes last. After a crash before it, the same rows are found again, under the same
         // keys.
-        changes.chunks(WRITE_ROWS * 2).try_for_each(|changes| self.states.write(changes))?;
+        changes.chunks(WRITE_ROWS * 2).try_for_each(|changes| self.share.write(changes))?;
         self.board.change(|board| {
             board.rows.retain(|position, _| !found.rows.contains_key(position));
             board.of_stream.retain(|key, _| !found.of_stream.contains_key(key));

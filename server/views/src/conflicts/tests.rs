@@ -601,6 +601,20 @@ async fn a_single_region_has_no_conflicts_and_searches_only_for_policies() {
 }
 
 #[tokio::test]
+async fn a_pass_that_is_overtaken_by_a_removal_leaves_no_progress_without_its_rows() {
+    let sites = world(500, 60);
+    let mut kept = Kept::new(&sites[0]);
+    kept.follow();
+    kept.flush();
+    kept.shared.share().remove_all(&[]).unwrap();
+    kept.followers.iter_mut().for_each(|follower| drop(follower.flush()));
+    let mut kept = kept.restart();
+    kept.follow();
+    let list = kept.all(ReadOrder::Regional).await;
+    assert_eq!(told(&known(&sites[0]), &list, false), by_definition(&known(&sites[0])));
+}
+
+#[tokio::test]
 async fn a_list_that_is_behind_or_damaged_returns_an_error() {
     let sites = world(500, 60);
     let mut kept = Kept::new(&sites[0]);

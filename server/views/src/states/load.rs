@@ -50,7 +50,7 @@ impl SharedStates {
         self.loaded_at.load(Ordering::SeqCst) == removals
     }
 
-    /// Returns a guard for one pass of a follower without a [`share`](Self::share). During a load, does a step of that
+    /// Returns a guard for one pass of a follower that reads the states directly. During a load, does a step of that
     /// instead, and returns its outcome as the error.
     pub(crate) fn turn(
         &self,

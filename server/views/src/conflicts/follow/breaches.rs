@@ -6,7 +6,7 @@ use std::ops::Range;
 use anabranch_core::conflict::{Boundaries, Breach, Note, Party, Walk};
 use anabranch_core::query::StoredCondition;
 use anabranch_core::{Bundle, Context, Dot, Origin, RequestRef, Seq};
-use anabranch_log::derived::states::{Change, StateError, States};
+use anabranch_log::derived::states::{Change, StateError};
 use anabranch_log::store::{PlacedEvent, StoreError};
 
 use super::super::Place;
@@ -61,7 +61,7 @@ impl<V: View> Follower<V> {
         let changes: Vec<Change> =
             self.board.look(|found| found.breaches.values().flat_map(change).collect());
         if !changes.is_empty() {
-            self.states.write(&changes)?;
+            self.share.write(&changes)?;
             self.board.change(|found| found.breaches.clear());
         }
         Ok(())
@@ -107,8 +107,8 @@ impl<V: View> Walk for AtBundle<'_, V> {
     }
 
     fn keep(&mut self, key: u128, note: Note) -> Result<(), PassError> {
-        let Follower { notes, states, keys, walked, .. } = &mut *self.follower;
-        Ok(notes.keep(&**states, keys, key, walked.events(), note)?)
+        let Follower { notes, share, keys, walked, .. } = &mut *self.follower;
+        Ok(notes.keep(&**share, keys, key, walked.events(), note)?)
     }
 
     fn search(

@@ -74,7 +74,7 @@ impl<V: View> Follower<V> {
         }
         // The progress has the counts, so it is in the same write.
         changes.push(self.progress());
-        self.states.write(&changes)?;
+        self.share.write(&changes)?;
         Ok(Pass::More)
     }
 }
