@@ -49,7 +49,9 @@ const ENDS: u8 = 1;
 const RUNS: u8 = 2;
 const SWEPT: u8 = 3;
 /// Name of the progress. A node that finds none under this name counts again.
-const FORMAT: &str = "2";
+const FORMAT: &str = "3";
+/// Name of the progress in release 0.3.0. Its rows are read, but it cannot read later ones.
+const FORMAT_BEFORE: &str = "2";
 
 /// Offset that the next event of each partition gets.
 pub type Ends = [u64; PARTITIONS];
@@ -189,20 +191,6 @@ impl Offsets {
         Ok(recent.categories.get_mut(name))
     }
 
-    /// Writes rows. If they are too many for one write, the last one must be the progress.
-    fn store(&self, recent: &Recent, changes: &[Change]) -> Result<(), StateError> {
-        if changes.len() > CHANGES_MAX {
-            // After a crash in between, the events are counted again.
-            self.states.write(&[(key(PROGRESS, FORMAT), None)])?;
-        }
-        changes.chunks(CHANGES_MAX).try_for_each(|changes| self.states.write(changes))?;
-        if recent.removals != Some(self.states.removals()) {
-            // Another view has removed what these rows rest on.
-            return self.states.remove_all(PREFIX);
-        }
-        Ok(())
-    }
-
     /// Returns the ends of a category, and its number of partitions if that is decided.
     fn counts(&self, recent: &Recent, category: &str) -> Result<(Ends, Option<u32>), StateError> {
         if let Some(topic) = recent.categories.get(category) {
@@ -241,6 +229,8 @@ type Witness = (u64, u64);
 struct Follower<V> {
     view: Arc<V>,
     offsets: Arc<Offsets>,
+    /// Takes all writes. It refuses them once another view has removed the rows that they rest on.
+    share: Arc<dyn States>,
     order: Order,
     /// Last event that was counted, unless it is on disk already.
     last: Option<Witness>,
@@ -251,6 +241,7 @@ struct Follower<V> {
 
 impl<V: View> Follower<V> {
     fn new(view: Arc<V>, states: Arc<SharedStates>) -> Self {
+        let share = states.share();
         let offsets = Arc::new(Offsets {
             states,
             recent: RwLock::default(),
@@ -262,6 +253,7 @@ impl<V: View> Follower<V> {
         Self {
             view,
             offsets,
+            share,
             order: Order::after(Context::new()),
             last: None,
             grown: BTreeSet::new(),
@@ -271,7 +263,14 @@ impl<V: View> Follower<V> {
 
     /// Continues from the disk. Returns false if the log is not applied that far yet.
     fn resume(&mut self, removals: u64) -> Result<bool, PassError> {
+        self.share = self.offsets.states.share();
         check_life(&*self.view, &*self.offsets.states, PREFIX)?;
+        if let Some(progress) = self.offsets.states.get(&key(PROGRESS, FORMAT_BEFORE))? {
+            self.share.write(&[
+                (key(PROGRESS, FORMAT_BEFORE), None),
+                (key(PROGRESS, FORMAT), Some(progress)),
+            ])?;
+        }
         let key = key(PROGRESS, FORMAT);
         let decode = |mut reader: Reader| {
             Ok::<_, DecodeError>((
@@ -395,6 +394,15 @@ impl<V: View> Follower<V> {
         Ok(Some(work))
     }
 
+    /// Writes rows. If they are too many for one write, the last one must be the progress.
+    fn store(&self, changes: &[Change]) -> Result<(), StateError> {
+        if changes.len() > CHANGES_MAX {
+            // After a crash in between, the events are counted again.
+            self.share.write(&[(key(PROGRESS, FORMAT), None)])?;
+        }
+        changes.chunks(CHANGES_MAX).try_for_each(|changes| self.share.write(changes))
+    }
+
     fn write(&mut self, recent: &mut Recent) -> Result<(), StateError> {
         let Some((position, stamp)) = self.last.take() else { return Ok(()) };
         let mut progress = Vec::new();
@@ -410,7 +418,7 @@ impl<V: View> Follower<V> {
             }
         }
         changes.push((key(PROGRESS, FORMAT), Some(progress.into())));
-        self.offsets.store(recent, &changes)?;
+        self.store(&changes)?;
         recent.categories.clear();
         recent.events = 0;
         Ok(())
@@ -610,6 +618,34 @@ mod tests {
         assert!(taker.resume(taken.removals()).unwrap());
         assert_eq!(taker.order.position(), giver.order.position());
         check(&mut taker, "cart");
+    }
+
+    #[test]
+    fn the_progress_of_release_0_3_0_is_taken_away_from_it() {
+        let (site, states) = (&world(1, 200)[0], empty());
+        let mut before = follower(site, &states);
+        check(&mut before, "cart");
+        before.flush().unwrap();
+        let [old, new] = [FORMAT_BEFORE, FORMAT].map(|name| key(PROGRESS, name));
+        states.write(&[(old.clone(), states.get(&new).unwrap()), (new, None)]).unwrap();
+        let mut upgraded = follower(site, &states);
+        assert!(upgraded.resume(0).unwrap());
+        assert_eq!(upgraded.order.position(), before.order.position());
+        assert_eq!(states.get(&old), Ok(None));
+    }
+
+    #[test]
+    fn a_pass_that_is_overtaken_by_a_removal_writes_no_row() {
+        let states = empty();
+        let mut follower = follower(&world(1, 200)[0], &states);
+        check(&mut follower, "cart");
+        states.share().remove_all(&[]).unwrap();
+        let mut copy = states.copy();
+        let reach = follower.reach();
+        assert!(follower.flush().is_err());
+        let sent = std::iter::from_fn(|| copy.next(|| reach.clone())).flatten();
+        assert!(sent.count() < 50);
+        check(&mut follower, "cart");
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl<V: View> Follower<V> {
         };
         let rows = offsets.states.scan(&key(RUNS, ""), sweep.after.as_deref(), STEP_ROWS)?;
         if rows.is_empty() {
-            offsets.states.write(&[swept_in(sweep.generation)])?;
+            self.share.write(&[swept_in(sweep.generation)])?;
             return Ok(Pass::More);
         }
         let kept_end = self.view.store().kept_end();
@@ -73,7 +73,8 @@ impl<V: View> Follower<V> {
         }
         changes.extend(joined.iter().flat_map(|(partition, run)| run.rows(partition)));
         // The lock keeps readers away while the keys change.
-        offsets.store(&offsets.recent.write(), &Vec::from_iter(changes))?;
+        let _no_reader = offsets.recent.write();
+        self.store(&Vec::from_iter(changes))?;
         self.sweep = Some(sweep);
         Ok(Pass::More)
     }
