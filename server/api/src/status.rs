@@ -214,12 +214,13 @@ impl Api {
         }
         let of_region = heard.iter().filter(|digest| digest.origin.region.as_str() == region);
         let seen = of_region.map(|digest| digest.frontier.seq(&own)).max().unwrap_or_default();
-        // An index that cannot be read here is noticed, and repaired, by those who read events.
-        let group = state.store().index().bundles_of(&own, seen.next(), 1).unwrap_or_default();
-        let age = |stamp: anabranch_core::Stamp| {
-            self.gateway.clock().unix_ms().saturating_sub(stamp.unix_ms())
-        };
-        group.first().map_or(0, |place| age(place.stamp))
+        let store = state.store();
+        // The status must not wait for the archive. The event is at least as old as the end of its part.
+        let stamp = store.archived_with(&own, seen.next()).map(|part| part.stamp()).or_else(|| {
+            // An index that cannot be read here is noticed, and repaired, by those who read events.
+            Some(store.index().bundles_of(&own, seen.next(), 1).ok()?.first()?.stamp)
+        });
+        stamp.map_or(0, |stamp| self.gateway.clock().unix_ms().saturating_sub(stamp.unix_ms()))
     }
 
     pub(super) fn fingerprint_of(

@@ -109,6 +109,8 @@ struct Rounds {
     /// after it has sent stubs to the others.
     waiting: Option<(Deleted, Context)>,
     phase: Phase,
+    /// True if the index had more steps than this round has taken.
+    is_index_behind: bool,
     /// Hash of the compactor's state on the disk.
     saved: Option<blake3::Hash>,
     /// Number of snapshots that were installed, and of segments that were repaired, before the last step.
@@ -145,7 +147,10 @@ impl Upkeep {
                 pause = pause.min(rounds.compression.pause_max(&rest, work));
                 if rounds.compression.try_end(Instant::now()) {
                     rounds.phase = Phase::Index { steps: 0 };
-                    if !rounds.compression.is_behind() && !is_archive_behind {
+                    if !rounds.compression.is_behind()
+                        && !is_archive_behind
+                        && !rounds.is_index_behind
+                    {
                         pause = rounds.of.every;
                     }
                 }
@@ -162,6 +167,7 @@ impl Upkeep {
             compression: Compression::new(store().compressor(), now),
             waiting: None,
             phase: Phase::Index { steps: 0 },
+            is_index_behind: false,
             saved: None,
             replacements: (0, 0),
             of: self,
@@ -202,7 +208,9 @@ impl Rounds {
 
     fn tend_index(&mut self, steps: u32) -> Result<(), RewriteError> {
         self.phase = Phase::Search;
-        if self.of.state.store().tend_index()? && steps < INDEX_STEPS_MAX {
+        let has_worked = self.of.state.store().tend_index();
+        self.is_index_behind = matches!(has_worked, Ok(true));
+        if has_worked? && steps < INDEX_STEPS_MAX {
             self.phase = Phase::Index { steps };
         }
         Ok(())

@@ -1,7 +1,8 @@
 //! Reads objects through caches, and remembers those that are lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
@@ -36,6 +37,8 @@ pub(crate) struct Cached {
     decoded: ClockCache<u64, Arc<Vec<Record>>>,
     /// Locks of the objects that are being downloaded, by their hash. Further readers wait for the first one.
     loading: Mutex<BTreeMap<u64, Weak<Mutex<()>>>>,
+    /// Hashes of the last objects that a scan has announced, and that nobody has read since.
+    announced: Mutex<VecDeque<u64>>,
     /// Errors of the objects that were missing, damaged or refused, by their first entry in the store.
     pub lost: Mutex<BTreeMap<u64, String>>,
 }
@@ -52,17 +55,23 @@ impl Cached {
             pages: Pages::open(disk, log.join(FOLDER), MEMORY_BYTES, cache_bytes),
             decoded: ClockCache::new(MEMORY_BYTES),
             loading: Mutex::default(),
+            announced: Mutex::default(),
             lost: Mutex::default(),
         }
     }
 
-    /// Returns the first `len` bytes of an object as a file. Its reader has to check them.
-    pub fn file(self: &Arc<Self>, object: &Arc<PartObject>, len: u64) -> Arc<dyn DiskFile> {
+    /// Returns some bytes of an object as a file. Its reader has to check them.
+    pub fn file(
+        self: &Arc<Self>,
+        object: &Arc<PartObject>,
+        bytes: Range<u64>,
+    ) -> Arc<dyn DiskFile> {
         let (archive, object) = (Arc::clone(self), Arc::clone(object));
-        file_of(len, move |mut offset, mut buf| {
+        file_of(bytes.end - bytes.start, move |offset, mut buf| {
+            let mut offset = bytes.start + offset;
             let end = offset + buf.len() as u64;
             while offset < end {
-                let bytes = archive.bytes_from(&object, len, offset, end)?;
+                let bytes = archive.bytes_from(&object, offset, end)?;
                 let (filled, rest) = buf.split_at_mut(bytes.len().min(buf.len()));
                 filled.copy_from_slice(&bytes[..filled.len()]);
                 (offset, buf) = (offset + filled.len() as u64, rest);
@@ -71,37 +80,42 @@ impl Cached {
         })
     }
 
-    /// Downloads the beginning of the first of these objects in one request, and announces the next few. Each comes with
-    /// the size of its segment.
+    /// Downloads the beginning of the first of these objects in one request, and announces the next few.
     pub fn begin_scan<'a>(
         &self,
-        mut objects: impl Iterator<Item = (&'a PartObject, u64)>,
+        mut objects: impl Iterator<Item = &'a PartObject>,
     ) -> io::Result<()> {
-        let lacks = |object: &PartObject| !self.pages.has((object.hash, 0));
-        let Some((object, len)) = objects.next() else { return Ok(()) };
+        let Some(object) = objects.next() else { return Ok(()) };
         let mut bytes = 0;
-        for (next, len) in objects.take(SCAN_PARTS) {
-            if bytes < SCAN_BYTES / 2 && lacks(next) {
-                self.store.expect(&next.name(), 0..len.min(SCAN_BYTES));
+        for next in objects.take(SCAN_PARTS) {
+            if bytes < SCAN_BYTES / 2 && self.lacks_beginning(next) {
+                self.store.expect(&next.name(), beginning(next));
+                let mut announced = self.announced.lock();
+                announced.retain(|hash| *hash != next.hash);
+                announced.push_front(next.hash);
+                announced.truncate(2 * SCAN_PARTS);
             }
-            bytes += len;
+            bytes += next.bytes;
         }
         let turn = self.turn(object.hash);
         let _turn = turn.lock();
-        if lacks(object) {
-            self.pages.keep((object.hash, 0), &object.read(&*self.store, 0..len.min(SCAN_BYTES))?);
+        self.download_beginning(object)
+    }
+
+    fn lacks_beginning(&self, object: &PartObject) -> bool {
+        !self.pages.has((object.hash, 0))
+    }
+
+    fn download_beginning(&self, object: &PartObject) -> io::Result<()> {
+        self.announced.lock().retain(|hash| *hash != object.hash);
+        if self.lacks_beginning(object) {
+            self.pages.keep((object.hash, 0), &object.read(&*self.store, beginning(object))?);
         }
         Ok(())
     }
 
     /// Returns at least one byte from `offset` on, for a reader that wants them up to `end`.
-    fn bytes_from(
-        &self,
-        object: &PartObject,
-        len: u64,
-        offset: u64,
-        end: u64,
-    ) -> io::Result<Bytes> {
+    fn bytes_from(&self, object: &PartObject, offset: u64, end: u64) -> io::Result<Bytes> {
         let page = offset / PAGE;
         let cached =
             || Some(self.pages.find((object.hash, page))?.slice((offset % PAGE) as usize..));
@@ -110,13 +124,17 @@ impl Cached {
         }
         let turn = self.turn(object.hash);
         let _turn = turn.lock();
+        // A scan asks the index of a part before it reads the first record.
+        if self.announced.lock().contains(&object.hash) {
+            self.download_beginning(object)?;
+        }
         if let Some(bytes) = cached() {
             return Ok(bytes);
         }
-        let pages =
-            self.pages.to_download(object.hash, page..end.div_ceil(PAGE), len.div_ceil(PAGE));
+        let count = object.bytes.div_ceil(PAGE);
+        let pages = self.pages.to_download(object.hash, page..end.div_ceil(PAGE), count);
         let start = pages.start * PAGE;
-        let bytes = object.read(&*self.store, start..len.min(pages.end * PAGE))?;
+        let bytes = object.read(&*self.store, start..object.bytes.min(pages.end * PAGE))?;
         self.pages.keep((object.hash, pages.start), &bytes);
         Ok(bytes.slice((offset - start) as usize..))
     }
@@ -170,4 +188,9 @@ impl Cached {
         loading.insert(key, Arc::downgrade(&turn));
         turn
     }
+}
+
+/// Returns the bytes that a scan downloads when it enters an object.
+fn beginning(object: &PartObject) -> Range<u64> {
+    0..object.bytes.min(SCAN_BYTES)
 }

@@ -14,6 +14,8 @@ use super::block::{BlockAt, CHECK_BYTES, FileTag};
 use super::directory::Directory;
 use super::layouts::Layouts;
 use super::place::EntryPlace;
+use super::remote::Remote;
+use crate::archive::part::file_with;
 use crate::cache::ClockCache;
 use crate::disk::{Disk, DiskFile, OpenMode, is_out_of_files};
 use crate::recent::Recent;
@@ -42,10 +44,17 @@ pub(crate) enum Cached {
 pub(crate) enum Source {
     /// One of many files. It is only opened when it is read.
     Path(PathBuf),
+    /// A file in the archive, which may have a copy at this path. The copy may come and go at any time.
+    Archive(Remote, PathBuf),
     /// An open file. It can still be read after it was removed.
     Open(Arc<dyn DiskFile>),
-    /// Memory, because the disk had no room for the file.
-    Memory(Bytes),
+}
+
+impl Source {
+    /// Returns a file in memory, for one that the disk has no room for.
+    pub(crate) fn memory(bytes: Vec<u8>) -> Self {
+        Self::Open(file_with(bytes.into()))
+    }
 }
 
 /// Treatment of a block that was read from the disk.
@@ -84,29 +93,37 @@ impl BlockFile {
     }
 
     pub(crate) fn len(&self) -> Result<u64, IndexError> {
-        let len = match &self.source {
-            Source::Path(path) => self.open(path).and_then(|file| file.len()),
-            Source::Open(file) => file.len(),
-            Source::Memory(bytes) => Ok(bytes.len() as u64),
-        };
-        len.map_err(|error| self.unreadable("length", error))
+        self.with_file("length", |file| file.len())
     }
 
     /// Returns bytes as they are, unchecked.
     pub(crate) fn read(&self, range: Range<u64>, what: &'static str) -> Result<Bytes, IndexError> {
-        let read = |file: &Arc<dyn DiskFile>| {
+        self.with_file(what, |file| {
             let mut bytes = vec![0; (range.end - range.start) as usize];
             file.read_exact_at(range.start, &mut bytes).map(|()| bytes.into())
+        })
+    }
+
+    fn with_file<T>(
+        &self,
+        what: &'static str,
+        read: impl FnOnce(&dyn DiskFile) -> io::Result<T>,
+    ) -> Result<T, IndexError> {
+        let file = match &self.source {
+            Source::Path(path) | Source::Archive(_, path) => self.open(path),
+            Source::Open(file) => Ok(Arc::clone(file)),
         };
-        let bytes = match &self.source {
-            Source::Path(path) => self.open(path).and_then(|file| read(&file)),
-            Source::Open(file) => read(file),
-            Source::Memory(bytes) if range.end <= bytes.len() as u64 => {
-                Ok(bytes.slice(range.start as usize..range.end as usize))
+        match (file, &self.source) {
+            (Err(error), Source::Archive(remote, _)) if error.kind() == io::ErrorKind::NotFound => {
+                read(&*remote.file()).map_err(|error| match error.kind() {
+                    io::ErrorKind::UnexpectedEof => self.damaged(what),
+                    _ => remote.failure(self.tag.first_entry, error),
+                })
             }
-            Source::Memory(_) => Err(io::ErrorKind::UnexpectedEof.into()),
-        };
-        bytes.map_err(|error| self.unreadable(what, error))
+            (file, _) => {
+                file.and_then(|file| read(&*file)).map_err(|error| self.unreadable(what, error))
+            }
+        }
     }
 
     pub(crate) fn block(
@@ -158,8 +175,11 @@ impl BlockFile {
         }
     }
 
-    /// Removes the file's blocks from the cache.
+    /// Removes the file's blocks from the caches.
     pub(crate) fn forget(&self) {
+        if let Source::Archive(remote, _) = &self.source {
+            remote.forget();
+        }
         self.files.blocks.forget(|(id, _)| *id == self.id);
     }
 
@@ -178,7 +198,10 @@ impl BlockFile {
         if is_out_of_files(&error) {
             return IndexError::Io { action: "read the index of", segment, source: error };
         }
-        tracing::warn!(segment, what, %error, "failed to read an index file; it will be rebuilt");
+        // A switch may have removed it under a look-up that waited for the archive.
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!(segment, what, %error, "failed to read an index file; it will be rebuilt");
+        }
         self.damaged(what)
     }
 }

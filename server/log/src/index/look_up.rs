@@ -191,9 +191,7 @@ impl EventIndex {
     pub fn may_hold(&self, first_entry: u64, deleted: &[Growth<'_>]) -> Result<bool, IndexError> {
         let Some(part) = self.part(first_entry) else { return Ok(true) };
         let hash = self.shared.hash;
-        let seqs =
-            |origin: &Origin| part.span.start.head(origin).next..part.span.end.head(origin).next;
-        for growth in deleted.iter().filter(|growth| growth.overlaps(seqs)) {
+        for growth in deleted.iter().filter(|growth| overlaps(&part, growth)) {
             let is_there = match &growth.scope {
                 Scope::Category(name) => {
                     part.open()?.may_contain(Field::Category.hash(name, hash))?
@@ -228,7 +226,12 @@ impl EventIndex {
             }) && let Step::Sealed(part) = self.at(at, Direction::Forward, |_| ())
             {
                 let first = part.span.entries.start;
-                if !found.contains(&first) && self.may_hold(first, std::slice::from_ref(growth))? {
+                // The summary is exact enough to save the requests.
+                let is_told = part.home.remote.is_some() && self.summary_at(at).is_some();
+                if !found.contains(&first)
+                    && ((is_told && overlaps(&part, growth))
+                        || self.may_hold(first, std::slice::from_ref(growth))?)
+                {
                     found.insert(first);
                 }
                 window.start = part.span.end.next_position;
@@ -293,4 +296,9 @@ impl EventIndex {
             None => Step::Done(tail(&state.tail)),
         }
     }
+}
+
+/// Returns true if a part has sequence numbers of `growth`.
+fn overlaps(part: &Part, growth: &Growth<'_>) -> bool {
+    growth.overlaps(|origin| part.span.start.head(origin).next..part.span.end.head(origin).next)
 }

@@ -23,6 +23,7 @@ mod merge;
 mod part;
 mod place;
 mod postings;
+mod remote;
 mod rows;
 mod runs;
 mod sealed;
@@ -51,6 +52,8 @@ pub use frontier::{Frontier, Head};
 pub(crate) use home::Home;
 pub(crate) use part::Span;
 pub use place::{BundlePlace, Candidates, Direction, EntryPlace, StreamPlace, Wanted};
+pub(crate) use remote::Remote;
+pub(crate) use summary::{Summary, name_of as summary_name};
 
 use crate::disk::{Disk, OpenMode};
 
@@ -58,7 +61,6 @@ use file::{Files, Source};
 use merge::Merge;
 use part::Part;
 use rows::{NameHash, Rows, SegmentRows, name_hash};
-use summary::Summary;
 use tail::Tail;
 
 /// Reason why a look-up or an index file failed. The log itself is not affected.
@@ -83,6 +85,9 @@ pub enum IndexError {
         /// Error of the disk.
         source: std::io::Error,
     },
+    /// The index file is in the archive, and cannot be read there.
+    #[error(transparent)]
+    Archive(crate::ReadError),
 }
 
 /// Options for opening an index.
@@ -173,7 +178,7 @@ impl EventIndex {
         hash: NameHash,
     ) -> Self {
         let files = Arc::new(Files::new(disk, options.cache_bytes));
-        Self::over(Home { files, dir: dir.into(), log_id: options.log_id }, hash, 0)
+        Self::over(Home { files, dir: dir.into(), log_id: options.log_id, remote: None }, hash, 0)
     }
 
     /// Returns an empty index in another folder, which shares the caches of this one.
@@ -371,7 +376,7 @@ impl EventIndex {
                 %error,
                 "failed to write an index file; this index stays in memory until the next start"
             );
-            home.read_from(Source::Memory(bytes.into()), first_entry).expect("just built")
+            home.read_from(Source::memory(bytes), first_entry).expect("just built")
         });
         self.put(part);
     }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
+use bytes::Bytes;
 
 use super::block::{BlockAt, FileTag, Output};
 use super::file::{BlockFile, Caching, Source};
@@ -112,6 +113,11 @@ impl Summary {
         entries_of(&self.segments)
     }
 
+    /// Returns some bytes of the file as they are.
+    pub(crate) fn read(&self, range: Range<u64>) -> Result<Bytes, IndexError> {
+        self.file.read(range, "summary")
+    }
+
     fn positions(&self) -> Range<u64> {
         let last = &self.segments[self.segments.len() - 1];
         self.segments[0].span.start.next_position..last.span.end.next_position
@@ -198,7 +204,7 @@ impl EventIndex {
         }
     }
 
-    fn summary_at(&self, position: u64) -> Option<Arc<Summary>> {
+    pub(super) fn summary_at(&self, position: u64) -> Option<Arc<Summary>> {
         let summaries = &self.shared.state.read().summaries;
         let nth = summaries.partition_point(|summary| summary.positions().end <= position);
         summaries.get(nth).filter(|summary| summary.positions().contains(&position)).cloned()
@@ -210,7 +216,7 @@ impl EventIndex {
     }
 
     /// Stops using a summary. Look-ups ask each of its segments until they are summarized again.
-    pub(super) fn discard(&self, summary: &Arc<Summary>) {
+    pub(crate) fn discard(&self, summary: &Arc<Summary>) {
         let is_it = |held: &mut Arc<Summary>| Arc::ptr_eq(held, summary);
         let held = self.shared.state.write().summaries.extract_if(.., is_it).count();
         if held > 0 {

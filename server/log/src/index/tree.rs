@@ -182,7 +182,7 @@ mod tests {
             let mut writer = TreeWriter::default();
             (0..count).for_each(|n| writer.push(row(n), &mut out));
             let tree = writer.finish(&mut out);
-            let file = &BlockFile::new(&files, tag, Source::Memory(out.bytes.into()));
+            let file = &BlockFile::new(&files, tag, Source::memory(out.bytes));
             for from in [0, count / 2, count] {
                 for (direction, rest) in
                     [(Direction::Forward, from..count), (Direction::Backward, 0..from)]

@@ -136,7 +136,7 @@ impl PartWriter {
         }
         self.home.write_scan(&self.scan, end_entry).map_err(|error| match error {
             IndexError::Io { source, .. } => failed(source),
-            IndexError::Damaged { .. } => failed(io::Error::other(error)),
+            error => failed(io::Error::other(error)),
         })?;
         Ok(Part {
             generation: self.generation,

@@ -22,7 +22,7 @@ use crate::index::Frontier;
 const DIGESTS_MAX: usize = RECORDS_A_POSITION as usize / 2 - 1;
 
 /// Most plain bytes at which a part ends, beside an archive. An upload holds its whole object in memory.
-const ARCHIVED_BYTES_MAX: u64 = 32 << 20;
+const ARCHIVED_BYTES_MAX: u64 = 128 << 20;
 
 /// A generation that is being written. Dropping it removes its files. It must not be used after a failure of the disk.
 pub struct SnapshotWriter {
@@ -214,7 +214,6 @@ impl SnapshotWriter {
         base: &[Bytes],
     ) -> Result<PreparedSnapshot, StoreError> {
         self.end_range()?;
-        self.written.sort_by_key(|part| part.positions().start);
         let manifest = Manifest::empty(self.draft.generation).with(&self.written).ok();
         let manifest = manifest.filter(|it| last.index < KEPT / 2 && *it.end() == self.frontier);
         let manifest = manifest.filter(|_| !self.sharing.lacks_index());

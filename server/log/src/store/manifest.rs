@@ -37,7 +37,7 @@ pub struct Part {
     pub bytes: u64,
     /// Size without compression.
     pub plain_bytes: u64,
-    /// Present if the segment is in the archive. The folder then has only the index file.
+    /// Present if the part is in the archive. The folder then has at most a copy of the index file.
     pub(super) object: Option<Arc<PartObject>>,
     pub(super) start: Arc<Frontier>,
     pub(super) end: Arc<Frontier>,

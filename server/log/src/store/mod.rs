@@ -51,7 +51,8 @@ use crate::log::Log;
 use recovery::IndexedLog;
 
 pub use archive::{
-    ArchiveError, Archiver, Found, Obstacle, Offload, Published, Reader, Urgency, commands_in_copy,
+    ArchiveError, Archiver, Found, Obstacle, Offload, Published, Reader, Summaries,
+    Urgency, commands_in_copy,
 };
 pub use commands::{Boundary, Commands};
 pub use compact::{Compactor, RewriteError};
@@ -72,7 +73,7 @@ pub enum StoreError {
     Log(#[from] ReadError),
     /// The index could not be read, nor rebuilt from the log.
     #[error("failed to look up events in the index")]
-    Index(#[from] IndexError),
+    Index(#[source] IndexError),
     /// The entry holds no command: it belongs to Raft itself, or it was purged.
     #[error("log entry {entry} holds no command")]
     NoCommand {
@@ -139,6 +140,15 @@ pub enum StoreError {
         /// One past the last position that fits.
         position: u64,
     },
+}
+
+impl From<IndexError> for StoreError {
+    fn from(error: IndexError) -> Self {
+        match error {
+            IndexError::Archive(error) => Self::Log(error),
+            error => Self::Index(error),
+        }
+    }
 }
 
 impl StoreError {
@@ -432,9 +442,7 @@ impl Store {
         max_bytes: usize,
     ) -> Result<Vec<BundleSlice>, StoreError> {
         self.reading(|parts| {
-            let places = parts
-                .with_seq(origin, from)
-                .look_up(|index| index.bundles_of(origin, from, max_bytes.clamp(1, PAGE)))?;
+            let places = parts.bundles_of(origin, from, max_bytes.clamp(1, PAGE))?;
             let mut bytes = 0;
             let fits = places.iter().take_while(|place| {
                 let first = bytes == 0;
@@ -476,7 +484,7 @@ impl Store {
     /// # Errors
     /// [`StoreError`] if the log or the index cannot be read.
     pub fn position_at_time(&self, unix_ms: u64) -> Result<u64, StoreError> {
-        self.parts().position_at_time(unix_ms)
+        self.reading(|parts| parts.position_at_time(unix_ms))
     }
 
     /// Does the same as [`EventIndex::next_candidate`].
@@ -484,7 +492,7 @@ impl Store {
     /// # Errors
     /// [`StoreError`] if the log or the index cannot be read.
     pub fn next_candidate(&self, from: u64, wanted: &[Wanted<'_>]) -> Result<u64, StoreError> {
-        self.parts().next_candidate(from, wanted)
+        self.reading(|parts| parts.next_candidate(from, wanted))
     }
 
     /// Does the same as [`EventIndex::candidates`].
@@ -498,7 +506,7 @@ impl Store {
         direction: Direction,
         limit: usize,
     ) -> Result<Candidates, StoreError> {
-        self.parts().candidates(all_of, positions, direction, limit)
+        self.reading(|parts| parts.candidates(all_of, positions.clone(), direction, limit))
     }
 
     /// Does the same as [`EventIndex::origin_candidates`].
@@ -512,7 +520,7 @@ impl Store {
         seqs: Range<Seq>,
         direction: Direction,
     ) -> Result<Range<Seq>, StoreError> {
-        self.parts().origin_candidates(all_of, origin, seqs, direction)
+        self.reading(|parts| parts.origin_candidates(all_of, origin, seqs.clone(), direction))
     }
 }
 

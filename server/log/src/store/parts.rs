@@ -8,12 +8,12 @@ use parking_lot::RwLockReadGuard;
 
 use super::kept::Kept;
 use super::manifest::Manifest;
-use super::records::Records;
+use super::records::{PartFiles, Records};
 use super::recovery::IndexedLog;
 use super::snapshot::{KEPT, Snapshot};
 use super::{Shared, Store, StoreError};
 use crate::index::{
-    BundlePlace, Candidates, Direction, EntryPlace, IndexError, StreamPlace, Wanted,
+    BundlePlace, Candidates, Direction, EntryPlace, EventIndex, IndexError, StreamPlace, Wanted,
 };
 use crate::record::Record;
 
@@ -52,6 +52,10 @@ impl Parts<'_> {
         &self.shared.live
     }
 
+    pub(super) fn kept(&self) -> Option<&IndexedLog<dyn Records>> {
+        self.kept.as_ref().map(|kept| &*kept.part)
+    }
+
     pub(super) fn snapshot(&self) -> Option<&Snapshot> {
         self.kept.as_ref().map(|kept| &kept.snapshot)
     }
@@ -82,7 +86,7 @@ impl Parts<'_> {
 
     /// Yields the parts, oldest first.
     pub(super) fn all(&self) -> impl DoubleEndedIterator<Item = &IndexedLog<dyn Records>> {
-        self.kept.iter().map(|kept| &*kept.part).chain([self.kept_if(false)])
+        self.kept().into_iter().chain([self.kept_if(false)])
     }
 
     fn kept_if(&self, is_kept: bool) -> &IndexedLog<dyn Records> {
@@ -93,7 +97,11 @@ impl Parts<'_> {
     }
 
     pub(super) fn with_seq(&self, origin: &Origin, seq: Seq) -> &IndexedLog<dyn Records> {
-        self.kept_if(seq.max(Seq(1)) < self.first_live_seq(origin))
+        self.kept_if(self.is_kept(origin, seq))
+    }
+
+    fn is_kept(&self, origin: &Origin, seq: Seq) -> bool {
+        seq.max(Seq(1)) < self.first_live_seq(origin)
     }
 
     /// Returns the part with this entry, unless the entry is purged or belongs to another generation.
@@ -104,8 +112,26 @@ impl Parts<'_> {
         is_held.then(|| self.kept_if(entry >= KEPT))
     }
 
-    /// Reads records. Lets a switch pass while it waits for the archive, because all other readers would wait behind that
-    /// switch. Fails with [`StoreError::Superseded`] if one did.
+    /// Returns the files of the kept part, if reading them from `entry` on may wait for the archive.
+    fn archived_from(&self, entry: u64) -> Option<Arc<PartFiles>> {
+        let files = self.kept.as_ref()?.files.as_ref()?;
+        (entry >= KEPT && files.is_archived(entry)).then(|| Arc::clone(files))
+    }
+
+    /// Lets a switch pass during work that may wait for the archive, because all other readers would wait behind that
+    /// switch. Fails with [`StoreError::Superseded`] if one has replaced `files`.
+    fn unlocked<T>(
+        &mut self,
+        files: &Arc<PartFiles>,
+        work: impl FnOnce() -> T,
+    ) -> Result<T, StoreError> {
+        let done = RwLockReadGuard::unlocked(&mut self.kept, work);
+        match self.kept.as_ref().and_then(|kept| kept.files.as_ref()) {
+            Some(now) if Arc::ptr_eq(now, files) => Ok(done),
+            _ => Err(StoreError::Superseded),
+        }
+    }
+
     pub(super) fn records(
         &mut self,
         entries: Range<u64>,
@@ -113,81 +139,121 @@ impl Parts<'_> {
     ) -> Result<Vec<Record>, StoreError> {
         let entry = entries.start;
         let log = &self.with_entry(entry).ok_or(StoreError::NoCommand { entry })?.log;
-        let files = self.kept.as_ref().and_then(|kept| kept.files.as_ref());
-        let Some(files) = files.filter(|it| entry >= KEPT && it.is_archived(entry)).cloned() else {
-            return Ok(log.read(entries, max_bytes)?);
-        };
-        let records = RwLockReadGuard::unlocked(&mut self.kept, || files.read(entries, max_bytes));
-        match self.kept.as_ref().and_then(|kept| kept.files.as_ref()) {
-            Some(now) if Arc::ptr_eq(now, &files) => Ok(records?),
-            _ => Err(StoreError::Superseded),
+        Ok(match self.archived_from(entry) {
+            Some(files) => self.unlocked(&files, || files.read(entries, max_bytes))??,
+            None => log.read(entries, max_bytes)?,
+        })
+    }
+
+    /// Runs a look-up in the index of the kept or the live part. Repairs no index file.
+    fn ask<T>(
+        &mut self,
+        is_kept: bool,
+        look: impl FnOnce(&EventIndex) -> Result<T, IndexError>,
+    ) -> Result<T, StoreError> {
+        let index = &self.kept_if(is_kept).index;
+        Ok(match is_kept.then(|| self.archived_from(KEPT)).flatten() {
+            Some(files) => {
+                let index = index.clone();
+                self.unlocked(&files, || look(&index))??
+            }
+            None => look(index)?,
+        })
+    }
+
+    /// Does the same, and rebuilds index files that turn out to be damaged.
+    fn look_up<T>(
+        &mut self,
+        is_kept: bool,
+        look: impl Fn(&EventIndex) -> Result<T, IndexError>,
+    ) -> Result<T, StoreError> {
+        match self.ask(is_kept, &look) {
+            Err(StoreError::Index(IndexError::Damaged { .. })) => {
+                self.kept_if(is_kept).look_up(look)
+            }
+            done => done,
         }
     }
 
-    /// Collects up to `limit` results from the parts. `look` takes the number that is still wanted.
-    fn gather<T, E>(
-        &self,
+    /// Collects up to `limit` results from the parts. `look` takes true for the kept one, and the number that is still
+    /// wanted.
+    fn gather<T>(
+        &mut self,
         direction: Direction,
         limit: usize,
-        look: impl Fn(&IndexedLog<dyn Records>, usize) -> Result<Vec<T>, E>,
-    ) -> Result<Vec<T>, E> {
+        look: impl Fn(&mut Self, bool, usize) -> Result<Vec<T>, StoreError>,
+    ) -> Result<Vec<T>, StoreError> {
         let mut found = Vec::new();
-        for part in direction.order(self.all()) {
+        for is_kept in
+            direction.order(self.kept.is_some().then_some(true).into_iter().chain([false]))
+        {
             if found.is_empty() {
-                found = look(part, limit)?;
+                found = look(self, is_kept, limit)?;
             } else if found.len() < limit {
-                found.extend(look(part, limit - found.len())?);
+                found.extend(look(self, is_kept, limit - found.len())?);
             }
         }
         Ok(found)
     }
 
     pub(super) fn entries(
-        &self,
+        &mut self,
         from: u64,
         direction: Direction,
         limit: usize,
     ) -> Result<Vec<EntryPlace>, StoreError> {
-        self.gather(direction, limit, |part, left| {
-            part.look_up(|index| index.entries(from, direction, left))
+        self.gather(direction, limit, |parts, is_kept, left| {
+            parts.look_up(is_kept, |index| index.entries(from, direction, left))
         })
     }
 
     pub(super) fn stream_places_after(
-        &self,
+        &mut self,
         stream: &str,
         from: u64,
         after: Option<StreamPlace>,
         direction: Direction,
         limit: usize,
     ) -> Result<Vec<StreamPlace>, StoreError> {
-        self.gather(direction, limit, |part, left| {
-            part.look_up(|index| index.stream_places_after(stream, from, after, direction, left))
+        self.gather(direction, limit, |parts, is_kept, left| {
+            parts.look_up(is_kept, |index| {
+                index.stream_places_after(stream, from, after, direction, left)
+            })
         })
     }
 
-    pub(super) fn position_at_time(&self, unix_ms: u64) -> Result<u64, StoreError> {
-        if let Some(kept) = &*self.kept {
-            let position = kept.part.look_up(|index| index.position_at_time(unix_ms))?;
+    /// Returns bundles of the one part that has `from`.
+    pub(super) fn bundles_of(
+        &mut self,
+        origin: &Origin,
+        from: Seq,
+        limit: usize,
+    ) -> Result<Vec<BundlePlace>, StoreError> {
+        self.look_up(self.is_kept(origin, from), |index| index.bundles_of(origin, from, limit))
+    }
+
+    pub(super) fn position_at_time(&mut self, unix_ms: u64) -> Result<u64, StoreError> {
+        if self.kept.is_some() {
+            let position = self.look_up(true, |index| index.position_at_time(unix_ms))?;
             if position < self.kept_end() {
                 return Ok(position);
             }
         }
-        self.live().look_up(|index| index.position_at_time(unix_ms))
+        self.look_up(false, |index| index.position_at_time(unix_ms))
     }
 
     pub(super) fn next_candidate(
-        &self,
+        &mut self,
         from: u64,
         wanted: &[Wanted<'_>],
     ) -> Result<u64, StoreError> {
         let end = self.kept_end();
-        let next = self.kept_if(from < end).look_up(|index| index.next_candidate(from, wanted))?;
+        let next = self.look_up(from < end, |index| index.next_candidate(from, wanted))?;
         if from < end && next == end { self.next_candidate(end, wanted) } else { Ok(next) }
     }
 
     pub(super) fn candidates(
-        &self,
+        &mut self,
         all_of: &[&[Wanted<'_>]],
         positions: Range<u64>,
         direction: Direction,
@@ -195,9 +261,9 @@ impl Parts<'_> {
     ) -> Result<Candidates, StoreError> {
         let border = self.kept_end();
         let Some((first, second)) = split(&positions, border, direction) else {
-            let part = self.kept_if(positions.start < border);
-            return part
-                .look_up(|index| index.candidates(all_of, positions.clone(), direction, limit));
+            return self.look_up(positions.start < border, |index| {
+                index.candidates(all_of, positions.clone(), direction, limit)
+            });
         };
         let mut found = self.candidates(all_of, first, direction, limit)?;
         if found.runs.is_empty() && found.rest.is_empty() {
@@ -211,7 +277,7 @@ impl Parts<'_> {
     }
 
     pub(super) fn origin_candidates(
-        &self,
+        &mut self,
         all_of: &[&[Wanted<'_>]],
         origin: &Origin,
         seqs: Range<Seq>,
@@ -219,9 +285,9 @@ impl Parts<'_> {
     ) -> Result<Range<Seq>, StoreError> {
         let border = self.first_live_seq(origin);
         let Some((first, second)) = split(&seqs, border, direction) else {
-            let part = self.kept_if(seqs.start < border);
-            return part
-                .look_up(|index| index.origin_candidates(all_of, origin, seqs.clone(), direction));
+            return self.look_up(seqs.start < border, |index| {
+                index.origin_candidates(all_of, origin, seqs.clone(), direction)
+            });
         };
         let left = self.origin_candidates(all_of, origin, first, direction)?;
         if left.is_empty() {
@@ -243,9 +309,10 @@ fn split<T: Ord + Copy>(
     })
 }
 
-/// The index of a whole store. It reads no events, and so repairs no index file.
+/// The index of a whole store. It reads no events, and so repairs no index file. A look-up among archived events may wait
+/// for the archive.
 ///
-/// The methods are those of [`EventIndex`](crate::index::EventIndex).
+/// The methods are those of [`EventIndex`].
 #[derive(Clone, Copy)]
 pub struct StoreIndex<'a>(pub(super) &'a Store);
 
@@ -256,15 +323,19 @@ impl StoreIndex<'_> {
         origin: &Origin,
         from: Seq,
         limit: usize,
-    ) -> Result<Vec<BundlePlace>, IndexError> {
-        let look = |part: &IndexedLog<dyn Records>, left| part.index.bundles_of(origin, from, left);
-        self.0.parts().gather(Direction::Forward, limit, look)
+    ) -> Result<Vec<BundlePlace>, StoreError> {
+        self.0.reading(|parts| {
+            parts.gather(Direction::Forward, limit, |parts, is_kept, left| {
+                parts.ask(is_kept, |index| index.bundles_of(origin, from, left))
+            })
+        })
     }
 
     /// Returns the entry that holds `position`, if there is one.
-    pub fn entry_of(self, position: u64) -> Result<Option<EntryPlace>, IndexError> {
-        let parts = self.0.parts();
-        parts.kept_if(position < parts.kept_end()).index.entry_of(position)
+    pub fn entry_of(self, position: u64) -> Result<Option<EntryPlace>, StoreError> {
+        self.0.reading(|parts| {
+            parts.ask(position < parts.kept_end(), |index| index.entry_of(position))
+        })
     }
 
     /// Returns the places of `stream`, and of any other stream whose name has the same hash.
@@ -274,9 +345,13 @@ impl StoreIndex<'_> {
         from_revision: u64,
         direction: Direction,
         limit: usize,
-    ) -> Result<Vec<StreamPlace>, IndexError> {
-        self.0.parts().gather(direction, limit, |part, left| {
-            part.index.stream_places(stream, from_revision, direction, left)
+    ) -> Result<Vec<StreamPlace>, StoreError> {
+        self.0.reading(|parts| {
+            parts.gather(direction, limit, |parts, is_kept, left| {
+                parts.ask(is_kept, |index| {
+                    index.stream_places(stream, from_revision, direction, left)
+                })
+            })
         })
     }
 

@@ -127,7 +127,7 @@ impl PartFiles {
     fn open(&self, part: &Part) -> Result<Arc<Blocks>, ReadError> {
         let id = segment_id(part, self.folder.id_of_part(part));
         let file = match &part.object {
-            Some(object) => Ok(Some(self.archive().file(object, part.bytes))),
+            Some(object) => Ok(Some(self.archive().file(object, 0..part.bytes))),
             None => self.open_file(part, id),
         };
         blocks_in(file, id, part.bytes).map(Arc::new)
@@ -161,7 +161,7 @@ impl PartFiles {
         {
             return Ok(());
         }
-        let objects = ahead.iter().filter_map(|part| Some((part.object.as_deref()?, part.bytes)));
+        let objects = ahead.iter().filter_map(|part| part.object.as_deref());
         let begun = self.archive().begin_scan(objects);
         begun.map_err(|source| ReadError::Io { segment: first, source: source.into() })
     }

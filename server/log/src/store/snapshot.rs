@@ -230,10 +230,7 @@ impl Folder {
 
     /// Makes the description that a generation has staged the current one, durably.
     pub(super) fn make_current(&self, disk: &dyn Disk, generation: u64) -> io::Result<()> {
-        match disk.remove(&self.path.join(COPY)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
+        unless_missing(disk.remove(&self.path.join(COPY)))?;
         disk.rename(&self.of(generation).join(CURRENT), &self.path.join(CURRENT))?;
         disk.sync_dir(&self.path)
     }
@@ -270,7 +267,7 @@ impl Folder {
 
     /// Removes a generation that is not in use. If that fails, the next start tries again.
     pub(super) fn remove(&self, disk: &dyn Disk, generation: u64) {
-        if let Err(error) = remove_all(disk, &self.of(generation)) {
+        if let Err(error) = unless_missing(remove_all(disk, &self.of(generation))) {
             tracing::warn!(generation, %error, "failed to remove a snapshot that is not in use");
         }
     }
@@ -282,7 +279,9 @@ impl Folder {
             let mut unused = names.iter().filter(|name| !is_used(name));
             unused.try_for_each(|name| disk.remove(&dir.join(name)))
         });
-        if let Err(error) = removed {
+        // The folder of parts in the archive may be empty.
+        let _ = disk.remove_dir(&dir);
+        if let Err(error) = unless_missing(removed) {
             tracing::warn!(generation, %error, "failed to remove a part that is not in use");
         }
     }
@@ -290,6 +289,16 @@ impl Folder {
     fn seed(&self, generation: u64) -> u32 {
         crc32c::crc32c_append(crc32c::crc32c(&self.log_id), &generation.to_le_bytes())
     }
+}
+
+/// Returns the first record of the part that a file in a generation's folder belongs to.
+pub(super) fn first_entry_in(name: &str) -> Option<u64> {
+    Path::new(name).file_stem()?.to_str()?.parse().ok()
+}
+
+fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
+    removed
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 fn remove_all(disk: &dyn Disk, dir: &Path) -> io::Result<()> {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use super::draft::Draft;
@@ -10,7 +9,7 @@ use super::kept::Kept;
 use super::manifest::{Manifest, Part};
 use super::records::PartFiles;
 use super::recovery::IndexedLog;
-use super::snapshot::{ATTACHMENT, BASE, KEPT, Snapshot, damaged, failed};
+use super::snapshot::{ATTACHMENT, BASE, KEPT, Snapshot, damaged, failed, first_entry_in};
 use super::{Store, StoreError};
 use crate::ReadError;
 use crate::index::Frontier;
@@ -55,7 +54,7 @@ impl Store {
         Ok(())
     }
 
-    /// Checks that the files of all parts exist, and rebuilds missing index files. Reads no other part.
+    /// Checks that the files of all local parts exist, and rebuilds missing index files. Reads no other part.
     fn open_parts(&self, snapshot: Snapshot, manifest: &Manifest) -> Result<Kept, StoreError> {
         let folder = &self.shared.folder;
         if manifest.archived.is_some() && self.shared.live.log.archive().is_none() {
@@ -63,16 +62,17 @@ impl Store {
         }
         let kept = self.with_parts(snapshot, manifest, None);
         let mut files = BTreeSet::new();
-        for generation in BTreeSet::from_iter(manifest.parts().iter().map(|it| it.generation)) {
+        let local = &manifest.parts()[manifest.archived_parts().len()..];
+        for generation in BTreeSet::from_iter(local.iter().map(|it| it.generation)) {
             let dir = folder.of(generation);
             match self.shared.disk.list(&dir) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 names => files.extend(names.map_err(failed)?.iter().map(|name| dir.join(name))),
             }
         }
-        for part in manifest.parts() {
+        for part in local {
             let segment = folder.path_of(part);
-            if !part.is_archived() && !files.contains(&segment) {
+            if !files.contains(&segment) {
                 return Err(damaged(format!("{} is missing", segment.display())));
             }
             if !files.contains(&segment.with_extension("idx")) {
@@ -83,24 +83,25 @@ impl Store {
                 })?;
             }
         }
-        kept.part.index.load_summaries();
         Ok(kept)
     }
 
-    /// Returns a reader of parts. It takes the index over from `old`, if that is of the same series.
+    /// Returns a reader of parts. It takes the summaries over from `old`, if that is of the same series.
     fn with_parts(&self, snapshot: Snapshot, manifest: &Manifest, old: Option<&Kept>) -> Kept {
         let folder = &self.shared.folder;
         let live = &self.shared.live.index;
         let old = old.and_then(|old| Some((old, old.snapshot.manifest()?)));
         let old = old.filter(|(_, before)| before.series == manifest.series);
-        let index = old.map(|(old, _)| old.part.index.clone()).unwrap_or_else(|| {
-            let index = live.listed(live.home(&folder.path, folder.id_of(manifest.series)));
-            index.begin_at(KEPT, Frontier::default());
+        let files = manifest.parts().iter().map(|part| (self.home_of(part), part.span()));
+        let index = if let Some((old, _)) = old {
+            old.part.index.covering(files)
+        } else {
+            let empty = live.listed(&folder.path);
+            empty.begin_at(KEPT, Frontier::default());
+            let index = empty.covering(files);
+            index.load_summaries(&snapshot.dir());
             index
-        });
-        index.cover(manifest.parts().iter().map(|part| {
-            (live.home(&folder.of(part.generation), folder.id_of_part(part)), part.span())
-        }));
+        };
         let damage = old.and_then(|(old, before)| {
             let generation = |of: &Manifest, first| of.part_at(first).map(|part| part.generation);
             old.part.log.damage().filter(|damage| {
@@ -128,6 +129,10 @@ impl Store {
         let shared = &self.shared;
         let live = &shared.live;
         let first_live = snapshot.first_live();
+        let series = |snapshot: &Snapshot| snapshot.manifest().map(|manifest| manifest.series);
+        if series(&snapshot) != self.snapshot().as_ref().and_then(series) {
+            live.index.listed(&shared.folder.path).remove_summaries().map_err(failed)?;
+        }
         draft.may_be_current = true;
         shared.untidy.lock().insert(draft.generation);
         shared.folder.make_current(&*shared.disk, draft.generation).map_err(failed)?;
@@ -189,11 +194,10 @@ impl Store {
                 shared.folder.remove(&*shared.disk, generation);
             } else if manifest.is_some() {
                 let is_used = |name: &str| {
-                    let first =
-                        Path::new(name).file_stem().and_then(|it| it.to_str()?.parse().ok());
-                    first.map_or(is_current && [BASE, ATTACHMENT].contains(&name), |first| {
-                        firsts.contains(&first)
-                    })
+                    first_entry_in(name)
+                        .map_or(is_current && [BASE, ATTACHMENT].contains(&name), |first| {
+                            firsts.contains(&first)
+                        })
                 };
                 shared.folder.tidy(&*shared.disk, generation, is_used);
             }

@@ -1,8 +1,8 @@
-//! Background work on the index: summaries, and terms for the index files of release 0.2.0 and older.
+//! Background work on the index: summaries, copies of archived index files, and terms for the index files of release 0.2.0 and older.
 
 use std::ops::Range;
 
-use super::{Store, StoreError};
+use super::{Snapshot, Store, StoreError};
 use crate::index::{EventIndex, Scan};
 
 /// Progress of writing old index files again. Those of archived segments need a download of the whole archive.
@@ -28,13 +28,26 @@ impl Store {
         if self.shared.live.seal_applied()? > 0 {
             return Ok(true);
         }
-        for part in self.parts().all().rev() {
-            if part.look_up(EventIndex::summarize)? {
-                return Ok(true);
+        Ok(self.shared.live.look_up(EventIndex::summarize)?
+            || self.upgrade(&mut self.shared.upgrade.lock())?
+            || self.shared.live.index.discard_outdated()
+            || self.tend_kept()?)
+    }
+
+    /// Comes last, because it may fail with the archive.
+    fn tend_kept(&self) -> Result<bool, StoreError> {
+        let parts = self.parts();
+        let Some(kept) = parts.kept() else { return Ok(false) };
+        let archived = parts.snapshot().map(Snapshot::archived_parts).unwrap_or_default();
+        if let Some(worn) = kept.index.worn_summary() {
+            // It goes on answering until its parts can do that without the archive.
+            if !self.copy_index_within(archived, &worn.entries())? {
+                kept.index.discard(&worn);
             }
+            return Ok(true);
         }
-        Ok(self.upgrade(&mut self.shared.upgrade.lock())?
-            || self.shared.live.index.discard_outdated())
+        Ok(kept.look_up(EventIndex::summarize)?
+            || self.tend_index_copies(archived, &kept.index.summarized())?)
     }
 
     fn upgrade(&self, upgrade: &mut Upgrade) -> Result<bool, StoreError> {

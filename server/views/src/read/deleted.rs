@@ -1,5 +1,8 @@
 //! Deleted events, which every read passes over. Until a purge, the store has their places, and often their bytes.
 
+use std::cell::LazyCell;
+use std::ops::Range;
+
 use anabranch_core::event::category;
 use anabranch_core::prepared::{self, STAGED_PREFIX, is_copy};
 use anabranch_core::{Bundle, Context, EventRef, EventView, Origin, Region, Seq, rights};
@@ -113,38 +116,44 @@ pub fn first_kept(view: &impl View, stream: &str, end: u64) -> u64 {
 /// Returns a revision before which all events of a stream are in `cut`, or purged. It is at most `end`.
 pub fn revisions_in(view: &impl View, stream: &str, cut: &Context, end: u64) -> u64 {
     let store = view.store();
-    let is_before = |revision, rank| {
+    let is_before = |revision, is_early: IsEarly<'_>| {
         // Backwards, another stream with the same hash can only make the entry later, unless revisions are purged.
         let place =
             store.index().stream_places(stream, revision, Direction::Backward, 1).ok()?.pop();
         if place.map_or(0, |place| place.position) >= store.kept_end() {
-            return Some(entry_rank(place?.entry) < rank);
+            return is_early(place?.position, place?.entry);
         }
         let found = store.read_applied(stream, revision, Direction::Backward, 1, 1).ok()?;
-        Some(found.iter().all(|one| entry_rank(one.entry()) < rank))
+        found.first().map_or(Some(true), |one| is_early(one.position, one.entry()))
     };
-    in_one_generation(store, || count_in(view, cut, end, is_before))
+    in_one_generation(store, || count_in(view, cut, 0..end, is_before))
 }
 
-/// Returns a position before which all events of a category are deleted.
+/// Returns a position before which all events of a category are deleted. Never asks the archive.
 pub fn first_kept_in(view: &impl View, category: &str) -> u64 {
     let (cut, end) = view
         .region(|region| (region.retention().deleted().of_category(category), region.position()));
     let store = view.store();
-    let is_before =
-        |position, rank| Some(entry_rank(store.index().entry_of(position).ok()??.entry) < rank);
-    in_one_generation(store, || count_in(view, &cut, end, is_before))
+    let is_before = |position, is_early: IsEarly<'_>| {
+        is_early(position, store.index().entry_of(position).ok()??.entry)
+    };
+    in_one_generation(store, || match store.archived_beyond(&cut) {
+        Some(part) => part.positions().start,
+        None => count_in(view, &cut, store.archived_end()..end, is_before),
+    })
 }
 
-/// Returns how many of `events` events come before the first entry that `cut` does not hold whole. `is_before` compares
-/// one of them with the rank of an entry.
+/// Takes the position and the entry of an event. Returns true if a cut holds that entry whole, and all earlier ones.
+type IsEarly<'a> = &'a dyn Fn(u64, u64) -> Option<bool>;
+
+/// Returns the first of the `open` numbers whose event is not early. `is_before` finds the event of a number.
 ///
-/// This only saves work. So it never asks the archive, and returns less if the index fails.
+/// This only saves work. So it returns less if the index fails.
 fn count_in(
     view: &impl View,
     cut: &Context,
-    events: u64,
-    is_before: impl Fn(u64, u64) -> Option<bool>,
+    mut open: Range<u64>,
+    is_before: impl Fn(u64, IsEarly<'_>) -> Option<bool>,
 ) -> u64 {
     if cut.is_empty() {
         return 0;
@@ -154,14 +163,16 @@ fn count_in(
         let mut next = view.store().index().bundles_of(origin, cut.seq(origin).next(), 1).ok()?;
         Some(entry_rank(next.pop()?.entry))
     };
-    let Some(end) = beyond.iter().map(next).min().unwrap_or(Some(u64::MAX)) else { return 0 };
-    let mut open = 0..events;
+    // A stream of recent events must not wait for the archive.
+    let end = LazyCell::new(|| beyond.iter().map(next).min().unwrap_or(Some(u64::MAX)));
+    let late = view.store().archived_beyond(cut).map_or(u64::MAX, |part| part.positions().end);
+    let is_early = |position, entry| Some(position < late && entry_rank(entry) < (*end)?);
     while !open.is_empty() {
         let middle = open.start.midpoint(open.end);
-        open = if is_before(middle, end) == Some(true) {
-            middle + 1..open.end
-        } else {
-            open.start..middle
+        open = match is_before(middle, &is_early) {
+            Some(true) => middle + 1..open.end,
+            Some(false) => open.start..middle,
+            None => break,
         };
     }
     open.start

@@ -27,6 +27,10 @@ impl<V: View> Walk<Span<V>> for OrderedBack {
                     return Ok(Step::More);
                 }
             }
+            // The event beyond a reader's limit may be in the archive.
+            if batch.room() == 0 {
+                break;
+            }
             match self.stretch.advance(span, &self.selection)? {
                 Some(events) => looked_at += events,
                 None => return Ok(Step::End),

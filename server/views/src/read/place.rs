@@ -71,18 +71,18 @@ pub(super) fn bundle_at(
     origin: &Origin,
     seq: Seq,
 ) -> Result<Option<BundleAt>, StoreError> {
-    if let Ok(places) = store.index().bundles_of(origin, seq, 1) {
-        return Ok(places.first().map(|place| BundleAt {
+    match store.index().bundles_of(origin, seq, 1) {
+        Ok(places) => Ok(places.first().map(|place| BundleAt {
             entry: place.entry,
             first: place.first,
             last: place.last,
             stamp: place.stamp,
             bytes: place.bytes as usize,
-        }));
+        })),
+        Err(error) if error.is_of_archive() => Err(error),
+        // Reading the log repairs a damaged index file, or returns the reason why it cannot.
+        Err(_) => Ok(store.read_origin(origin, seq, 1)?.first().map(BundleAt::of)),
     }
-    // Reading the log repairs a damaged index file, or returns the reason why it cannot.
-    let slices = store.read_origin(origin, seq, 1)?;
-    Ok(slices.first().map(BundleAt::of))
 }
 
 /// Does the same for an event that is known to be applied.
@@ -119,8 +119,9 @@ pub(super) fn last_between(
 ) -> Result<Seq, StoreError> {
     let mut low = known.0;
     let mut high = held.0;
+    let archived = store.last_archived(origin);
     while low < high {
-        let middle = low + (high - low).div_ceil(2);
+        let middle = sparing(archived, Seq(low + (high - low).div_ceil(2)), Seq(high)).0;
         match bundle_at(store, origin, Seq(middle))? {
             Some(bundle) if before(&bundle) => low = bundle.last.0,
             Some(bundle) => high = bundle.first.0 - 1,
@@ -130,7 +131,13 @@ pub(super) fn last_between(
     Ok(Seq(low.min(held.0)))
 }
 
-/// Does the same for a result among `seqs`. Takes few look-ups if it is near the end at which `direction` begins.
+/// Moves a probe of a search up to the last `archived` event, unless the result is known to be below that. So only such a
+/// search asks the archive.
+fn sparing(archived: Seq, probe: Seq, high: Seq) -> Seq {
+    if archived <= high { probe.max(archived) } else { probe }
+}
+
+/// Does the same as [`last_before`] for a result among `seqs`. Takes few look-ups if it is near the end at which `direction` begins.
 pub(super) fn last_near(
     store: &Store,
     origin: &Origin,
@@ -140,9 +147,14 @@ pub(super) fn last_near(
 ) -> Result<Seq, StoreError> {
     let (mut low, mut high) = seqs.into_inner();
     let is_forward = direction == Direction::Forward;
+    let archived = store.last_archived(origin);
     let mut stride = 1;
     while low.plus(stride) < high {
-        let probe = if is_forward { low.plus(stride) } else { Seq(high.0 + 1 - stride) };
+        let probe = if is_forward {
+            low.plus(stride)
+        } else {
+            sparing(archived, Seq(high.0 + 1 - stride), high)
+        };
         let bundle = held_bundle(store, origin, probe)?;
         let is_before = before(&bundle);
         if is_before {

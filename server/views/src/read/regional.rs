@@ -121,8 +121,9 @@ impl ScanBack {
 impl<V: View> Walk<V> for ScanBack {
     fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError> {
         let mut looked_at = 0;
-        while !self.sieve.open.is_empty() && looked_at < SCAN_EVENTS {
-            let events = batch.room().max(looked_at).max(1);
+        // The event beyond a reader's limit may be in the archive.
+        while !self.sieve.open.is_empty() && looked_at < SCAN_EVENTS && batch.room() > 0 {
+            let events = batch.room().max(looked_at);
             let slices =
                 self.sieve.read(view.store(), &self.selection, events, batch.bytes_max())?;
             looked_at += if slices.is_empty() { LOOK_UP_EVENTS } else { 0 };

@@ -65,13 +65,13 @@ async fn purged_events_leave_the_archive_and_a_new_node_stores_none_of_it() {
         eventually("the old events have moved", || has_moved(node, "gone!"));
     }
     let full = bytes_in(&archive);
-    let indexed = bytes_in(&nodes[0].data().join("shard-0/snapshot"));
+    let listed = bytes_in(&nodes[0].data().join("shard-0/snapshot/current"));
 
     // A node that is away keeps the replaced objects from being removed.
     nodes[2].kill();
     eventually("it deletes", || try_at(&nodes[0], "delete gone-1").is_ok());
     eventually("the parts are replaced", || {
-        bytes_in(&nodes[0].data().join("shard-0/snapshot")) < indexed / 2
+        bytes_in(&nodes[0].data().join("shard-0/snapshot/current")) < listed / 2
     });
     std::thread::sleep(Duration::from_secs(1));
     assert!(holds(&archive, "gone!"));
@@ -104,8 +104,8 @@ async fn a_new_node_gets_keys_and_aggregates_without_reading_the_archived_events
     nodes.iter().for_each(crate::forgetting::set_master_key);
     nodes[..3].iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
     fill(&nodes[0], &[]).await;
-    let definition = r#"{"category": "stock", "version": 1, "fields": {"on_hand": "pn-counter"},
-                         "on": {"Received": ["on_hand += $.count"]}}"#;
+    let definition = r#"{"category": "stock", "version": 1, "fields": {"on_hand": "pn-counter", "text": "lww-register"},
+        "on": {"Received": ["on_hand += $.count"], "Described": ["text = $.text"]}}"#;
     let client = client("eu", &nodes[0]);
     client.define(definition).await.unwrap();
     let receive = || client.append("stock-1", event("Received").payload(r#"{"count": 21}"#));
@@ -117,7 +117,13 @@ async fn a_new_node_gets_keys_and_aggregates_without_reading_the_archived_events
         );
     }
     eventually("it forgets", || try_at(&nodes[0], "forget goes").is_ok());
-    fill(&nodes[0], &["first", "second", "third", "newer", "newest"]).await;
+    fill(&nodes[0], &["first", "second"]).await;
+    // These states are too large for one chunk.
+    let described = event("Described").payload(format!(r#"{{"text": "{}"}}"#, "x".repeat(60_000)));
+    for nth in 2..42 {
+        client.append(format!("stock-{nth}"), described.clone()).await.unwrap();
+    }
+    fill(&nodes[0], &["third", "newer", "newest"]).await;
     for node in &nodes[..3] {
         eventually("the old events have moved", || has_moved(node, "third!"));
     }
@@ -144,6 +150,54 @@ async fn a_new_node_gets_keys_and_aggregates_without_reading_the_archived_events
         let read = try_at(&nodes[3], "read --stream user-1").unwrap_or_default();
         read.lines().count() == 2 && read.contains("name-stays") && !read.contains("name-goes")
     });
+}
+
+#[tokio::test]
+async fn without_the_archive_and_its_index_a_node_checks_conditions_and_reads_recent_events() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |config| config.log.purge = false);
+    eu.start();
+    // The first incarnation writes no more, so its last event will be far back in the archive.
+    fill(&eu, &["old", "old", "old"]).await;
+    eu.stop();
+    at(&eu, "recover --as installation");
+    eu.start();
+    fill(&eu, &["old"; 9]).await;
+    at(&eu, "retention set --category old --max-age 1s --yes");
+    eventually("they expire", || at(&eu, "read --category old").is_empty());
+    at(&eu, "retention set --category old --max-age 30days");
+    fill(&eu, &["middle"; 24]).await;
+    // The global order begins with its last 1,024 events.
+    client("eu", &eu).append("filler-1", vec![event("Noted"); 1_100]).await.unwrap();
+    at(&eu, "append old-2 Noted --data {}");
+    let copies = || {
+        let files = files_in(&eu.data().join("shard-0/snapshot"));
+        files.iter().filter(|file| file.extension().is_some_and(|it| it == "idx")).count()
+    };
+    let parts = || files_in(&archive).iter().filter(|file| holds(file, "middle!")).count();
+    eventually("index files leave the disk", || parts() > 20 && copies() < 19);
+    // Each start writes one more event.
+    let recent = ["--all --limit 3", "--all --order global --limit 3", "--category old --limit 1"];
+    let recent = recent.map(|what| format!("read {what} --backwards"));
+    eventually("the order is final", || at(&eu, &recent[1]).contains("old-2"));
+    let cursor = dir.path().join("cursor").display().to_string();
+
+    eu.stop();
+    std::fs::rename(archive.join("eu"), dir.path().join("aside")).unwrap();
+    std::fs::write(archive.join("eu"), "nothing can be read or written below a file").unwrap();
+    eu.start();
+    for read in recent {
+        let found = try_at(&eu, &read).unwrap_or_else(|error| error);
+        assert!(found.contains("old-2"), "{read}: {found}");
+    }
+    assert!(at(&eu, "read --stream old-2").contains("old-2"));
+    assert!(!at(&eu, "read --category old --from end").contains("old-2"));
+    let claim = "append user-1 Claimed --data {} --tag name:ada --unless tag=name:ada";
+    at(&eu, claim);
+    at(&eu, &format!("read --tag name:ada --save-cursor {cursor}"));
+    at(&eu, &format!("{claim} --after {cursor}"));
+    assert!(!try_at(&eu, claim).unwrap_err().contains("archive"));
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! The content of [`Chunk::Archived`](super::Chunk::Archived), which stands for the events in the archive.
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
-use anabranch_log::store::Compactor;
+use anabranch_log::store::{Compactor, Summaries};
 use bytes::Bytes;
 
 use crate::shard::machine::Checkpointer;
@@ -21,14 +21,16 @@ pub(super) struct Archived {
 
 impl Archived {
     /// Returns `None` if no part is in the archive.
-    pub(super) fn of(machine: &Checkpointer) -> Option<Self> {
+    pub(super) fn of(machine: &Checkpointer) -> Option<(Self, Summaries)> {
         let state = &machine.state;
-        Some(Self {
-            parts: state.store().describe_archived()?,
+        let (parts, summaries) = state.store().describe_archived()?;
+        let archived = Self {
+            parts,
             lacking: state.lacking().encode(),
             compaction: saved_compactor(machine).and_then(Compactor::hand_over).unwrap_or_default(),
             missing: state.missing_payloads().clone(),
-        })
+        };
+        Some((archived, summaries))
     }
 
     pub(super) fn encode(&self) -> Bytes {

@@ -125,6 +125,10 @@ impl Intake {
                 self.archived = Some(archived);
                 Stage::Content(arrival, writer)
             }
+            (Stage::Content(arrival, mut writer), Chunk::Summary(piece)) if is_from_node => {
+                writer.take_summary(piece)?;
+                Stage::Content(arrival, writer)
+            }
             (Stage::Content(arrival, writer), Chunk::Views(last)) if is_from_node => {
                 let batch = self.after_pieces(&last);
                 let create = || ViewsFile::create(&*self.disk, &writer.attachment());

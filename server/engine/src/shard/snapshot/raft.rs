@@ -25,12 +25,11 @@ impl Snapshots for Checkpointer {
         let needs_all = source.has_names() && !planted::is(Bug::ArchivedKeysNotSent);
         let all = keys.clone().filter(|_| needs_all).map(Keys::all_wrapped).into_iter().flatten();
         let all = all.map(|keys| Ok(SnapshotPart { chunk: Bytes::new(), keys: keys? }));
-        let parts = std::iter::from_fn(move || source.next_chunk()).map(move |next| {
-            let (number, chunk) = next?;
-            Ok(SnapshotPart {
-                chunk: chunk.encode(number),
-                keys: wrapped(keys.as_deref(), &chunk)?,
-            })
+        let parts = std::iter::from_fn(move || {
+            Some(source.next_chunk()?.map_err(Into::into).and_then(|(number, chunk)| {
+                let keys = wrapped(keys.as_deref(), &chunk)?;
+                Ok(SnapshotPart { chunk: source.encode(number, &chunk), keys })
+            }))
         });
         Ok((resume, Box::new(all.chain(parts))))
     }

@@ -6,18 +6,17 @@ use std::sync::Arc;
 use anabranch_core::region::{Listing, Region, Select};
 use anabranch_core::{Command, Stamp};
 use anabranch_log::RecordId;
-use anabranch_log::store::{Commands, Part, Store};
+use anabranch_log::store::{Commands, Part, Store, Summaries};
 use anabranch_raft::Resume;
 use anabranch_views::states::{Reach, SharedStates, StatesCopy};
 use bytes::Bytes;
 
 use super::archived::Archived;
+use super::chunk::{CHUNK_BYTES, in_pieces};
 use super::{Chunk, SnapshotError};
 use crate::shard::machine::Checkpointer;
 use crate::shard::{Base, Shard, ShardState};
 
-/// Usual size of a chunk. A single command may be larger.
-const CHUNK_BYTES: usize = 1024 * 1024;
 /// Usual size of an encoded head, without its name.
 const HEAD_BYTES: usize = 32;
 
@@ -34,6 +33,8 @@ pub struct Source {
     heads: Option<(Listing, Select)>,
     /// Chunks that come before all further ones.
     ready: VecDeque<Chunk>,
+    summaries: Summaries,
+    is_compressed: bool,
     /// Parts that the caller has to put after the base.
     parts: Vec<ArchivedPart>,
     commands: Option<Commands>,
@@ -125,7 +126,11 @@ impl Source {
             states: Arc::clone(&machine.parts.states),
             copy: None,
         });
+        let (names, summaries) = names.unzip();
         Ok(Self {
+            summaries: summaries.unwrap_or_default(),
+            // Only a log of format 4 has parts in an archive.
+            is_compressed: names.is_some() || !parts.is_empty(),
             entry: resume.entry()?,
             resume,
             newest_stamp,
@@ -193,6 +198,10 @@ impl Source {
         Some(chunk.map(|chunk| (number, chunk)))
     }
 
+    pub(super) fn encode(&self, number: u64, chunk: &Chunk) -> Bytes {
+        if self.is_compressed { chunk.compress(number) } else { chunk.encode(number) }
+    }
+
     fn read(&mut self, number: u64) -> Result<Chunk, SnapshotError> {
         if number == 0 {
             return Ok(Chunk::Begin { state_bytes: self.state.len() as u64 });
@@ -203,7 +212,9 @@ impl Source {
         if let Some(heads) = self.read_heads() {
             return Ok(heads);
         }
-        if let Some(chunk) = self.ready.pop_front() {
+        if let Some(chunk) =
+            self.ready.pop_front().or_else(|| self.summaries.next().map(Chunk::Summary))
+        {
             return Ok(chunk);
         }
         let page = self.commands.as_mut().map(|it| it.next_page(CHUNK_BYTES)).transpose()?;
@@ -236,20 +247,10 @@ impl Source {
     }
 }
 
-/// Returns the chunks for a content of any size. `last` makes the last one.
-fn in_pieces(mut content: Bytes, last: fn(Bytes) -> Chunk) -> VecDeque<Chunk> {
-    let mut chunks = VecDeque::new();
-    while content.len() > 2 * CHUNK_BYTES {
-        chunks.push_back(Chunk::Piece(content.split_to(CHUNK_BYTES)));
-    }
-    chunks.push_back(last(content));
-    chunks
-}
-
 impl Iterator for Source {
     type Item = Result<Bytes, SnapshotError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(self.next_chunk()?.map(|(number, chunk)| chunk.encode(number)))
+        Some(self.next_chunk()?.map(|(number, chunk)| self.encode(number, &chunk)))
     }
 }

@@ -43,9 +43,9 @@ impl Store {
         let archived = part.object.as_ref().zip(self.shared.live.log.archive());
         let (object, archive) = archived.ok_or(StoreError::NoArchive)?;
         let entries = part.entries();
-        let content = object.download(&*archive.store).map_err(|source| {
-            crate::ReadError::Archive { object: object.name(), source: Arc::new(source) }
-        })?;
+        let content = object
+            .download(&*archive.store)
+            .map_err(|source| archive.failure(entries.start, object.name(), Arc::new(source)))?;
         let mut out = object.id.to_vec();
         out.put_varint(entries.start);
         out.put_varint(entries.end - entries.start);

@@ -1,36 +1,80 @@
-//! Gives a new node the parts in the archive by their names. It downloads only their index files.
+//! Gives a new node the parts in the archive by their names, and the summaries of their index files.
 
 use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
 
 use anabranch_core::Context;
-use anabranch_core::codec::{DecodeError, Reader};
+use anabranch_core::codec::{DecodeError, Put, Reader};
 use bytes::Bytes;
 
 use super::Sharing;
-use crate::index::Frontier;
+use crate::disk::OpenMode;
+use crate::index::{Frontier, Summary, summary_name};
 use crate::store::manifest::{Archived, Part, decode_parts, encode_parts};
+use crate::store::snapshot::failed;
 use crate::store::{Commands, SnapshotWriter, Store, StoreError};
 
-/// Number of index files that are announced ahead of the one that is downloaded.
-const READ_AHEAD: usize = 4;
+/// Most bytes of a summary in one piece.
+const PIECE_BYTES: u64 = if cfg!(test) { 300 } else { 1 << 20 };
+
+/// Yields the summaries of a snapshot in pieces, for [`SnapshotWriter::take_summary`]. Later merges do not disturb it.
+#[derive(Default)]
+pub struct Summaries {
+    left: VecDeque<Arc<Summary>>,
+    /// Next byte of the first one.
+    offset: u64,
+}
+
+impl Iterator for Summaries {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        loop {
+            let summary = self.left.front()?;
+            let range = self.offset..summary.bytes.min(self.offset + PIECE_BYTES);
+            // The other node makes a summary again if it cannot open it.
+            if let Some(bytes) = summary.read(range.clone()).ok().filter(|it| !it.is_empty()) {
+                let mut piece = Vec::new();
+                put_range(&summary.entries(), &mut piece);
+                piece.put_varint(range.start);
+                piece.put(&bytes);
+                self.offset = range.end;
+                return Some(piece.into());
+            }
+            self.left.pop_front();
+            self.offset = 0;
+        }
+    }
+}
+
+fn put_range(entries: &Range<u64>, out: &mut Vec<u8>) {
+    out.put_varint(entries.start);
+    out.put_varint(entries.end);
+}
+
+fn read_range(reader: &mut Reader) -> Result<Range<u64>, DecodeError> {
+    Ok(reader.varint("start of a summary")?..reader.varint("end of a summary")?)
+}
 
 impl Store {
     /// Returns the description of the parts in the archive, for [`SnapshotWriter::leave_in_archive`] on another node of
-    /// the region.
-    pub fn describe_archived(&self) -> Option<Bytes> {
+    /// the region, and their summaries.
+    pub fn describe_archived(&self) -> Option<(Bytes, Summaries)> {
         let parts = self.parts();
         let manifest = parts.manifest()?;
         let mut out = Vec::new();
         manifest.archived.as_ref()?.encode(&mut out);
         parts.snapshot()?.purged.encode(&mut out);
         encode_parts(manifest.archived_parts(), &mut out);
-        Some(out.into())
+        let summaries = parts.kept()?.index.all_summaries();
+        summaries.iter().for_each(|summary| put_range(&summary.entries(), &mut out));
+        Some((out.into(), Summaries { left: summaries.into(), offset: 0 }))
     }
 
     /// Does the same as [`commands`](Self::commands), without those of the parts in the archive.
     pub fn commands_after_archived(&self, end_entry: u64) -> Commands {
-        let end = self.of_kept(|kept| Some(kept.snapshot.archived_parts().last()?.positions().end));
-        self.commands_within(&(end.unwrap_or(0)..u64::MAX), end_entry)
+        self.commands_within(&(self.archived_end()..u64::MAX), end_entry)
     }
 
     /// Returns true if the log's options name an archive.
@@ -40,8 +84,8 @@ impl Store {
 }
 
 impl SnapshotWriter {
-    /// Takes the result of [`Store::describe_archived`]. The first command must follow these parts. Before the end, call
-    /// [`download_index`](Self::download_index) until it returns false.
+    /// Takes the description from [`Store::describe_archived`]. The first command must follow these parts. Before the end,
+    /// call [`download_index`](Self::download_index) until it returns false.
     ///
     /// # Errors
     /// The description cannot be decoded, or comes too late.
@@ -49,28 +93,39 @@ impl SnapshotWriter {
         let mut reader = Reader::new(description);
         let head = Archived::decode(&mut reader)?;
         let purged = Context::decode(&mut reader)?;
-        let left = VecDeque::from(decode_parts(&mut reader)?);
+        let mut parts = decode_parts(&mut reader)?;
+        let mut summarized = Vec::new();
+        while !reader.is_empty() {
+            summarized.push(read_range(&mut reader)?);
+        }
         let position = self.frontier.next_position;
-        let last = left.back().filter(|_| position == 0 && left.iter().all(Part::is_archived));
+        let fits = position == 0 && self.draft.store.can_read_archive();
+        let last = parts.last().filter(|_| fits && parts.iter().all(Part::is_archived));
         let what = "start of archived parts";
         self.frontier =
             Frontier::clone(&last.ok_or(DecodeError::Invalid { what, value: position })?.end);
         self.purged = purged;
+        parts.iter_mut().for_each(|part| part.generation = self.draft.generation);
+        let left = self.draft.store.lacking_index(&parts, &summarized).into();
+        self.written = parts;
         self.sharing = Sharing::Follow { head, left, is_same_series: false, has_purged: true };
         Ok(())
     }
 
-    /// Downloads the index file of the next part in the archive. Returns false if none was left.
+    /// Stores the next piece of the [`Summaries`].
     ///
     /// # Errors
-    /// [`StoreError`] if the archive or the disk fails.
-    pub fn download_index(&mut self) -> Result<bool, StoreError> {
-        let Sharing::Follow { left, .. } = &mut self.sharing else { return Ok(false) };
-        let Some(part) = left.pop_front() else { return Ok(false) };
-        let archive = self.draft.store.shared.live.log.archive().ok_or(StoreError::NoArchive)?;
-        for Part { object, bytes, .. } in left.iter().take(READ_AHEAD) {
-            object.iter().for_each(|it| archive.store.expect(&it.name(), *bytes..it.bytes));
-        }
-        self.take_archived(part).map(|()| true)
+    /// [`StoreError::SnapshotIo`].
+    pub fn take_summary(&mut self, piece: Bytes) -> Result<(), StoreError> {
+        let mut reader = Reader::new(piece);
+        let mut write = || {
+            let entries = read_range(&mut reader).map_err(std::io::Error::other)?;
+            let offset = reader.varint("place in a summary").map_err(std::io::Error::other)?;
+            let path = self.draft.dir().join(summary_name(&entries));
+            let file = self.draft.store.shared.disk.open(&path, OpenMode::ReadWrite)?;
+            file.write_all_at(offset, &[&reader.rest()])?;
+            file.sync()
+        };
+        write().map_err(failed)
     }
 }

@@ -5,6 +5,7 @@
 //! [removes](sweep) the objects that no node reads any more.
 
 mod copy;
+mod index;
 mod join;
 mod offload;
 mod published;
@@ -27,6 +28,7 @@ use crate::archive::cache::Cached;
 use crate::archive::marker::Marker;
 
 pub use copy::commands_in_copy;
+pub use join::Summaries;
 pub(super) use offload::Sharing;
 pub use offload::{Obstacle, Offload};
 pub use published::Published;

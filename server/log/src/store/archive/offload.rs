@@ -4,18 +4,17 @@
 //! the disk, until a later manifest covers that too.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use anabranch_core::{Command, Format};
 
 use super::Published;
-use crate::disk::OpenMode;
 use crate::store::manifest::{Archived, Manifest, Part};
-use crate::store::snapshot::failed;
 use crate::store::{Commands, SnapshotWriter, Store, StoreError};
 
 /// Bytes that one step reads from the log.
 const STEP_BYTES: usize = 128 * 1024;
+/// Number of index files that are announced ahead of the one that is downloaded.
+const READ_AHEAD: usize = 4;
 
 /// Relation of a new generation to the archive.
 pub(in crate::store) enum Sharing {
@@ -23,7 +22,7 @@ pub(in crate::store) enum Sharing {
     None,
     /// Its parts are for the archive. The ids of their objects are made from these bytes.
     Upload { random: u128 },
-    /// Its first parts are those of a manifest. `left` has those whose index files it still lacks.
+    /// Its first parts are those of a manifest. `left` has those whose index files it must still download.
     Follow { head: Archived, left: VecDeque<Part>, is_same_series: bool, has_purged: bool },
 }
 
@@ -93,8 +92,17 @@ impl Store {
         let before = before.filter(|_| archived_end.covers(&self.purged()));
         let mut writer = self.begin_snapshot(Format::NEWEST)?;
         writer.purged = published.purged.clone();
+        writer.frontier = published.end().clone();
+        let own = self.snapshot();
+        writer.written.extend(published.parts.iter().map(|part| {
+            let held = own.as_ref().and_then(|own| own.manifest()?.part_at(part.entries().start));
+            let held = held.filter(|held| held.object == part.object);
+            let generation = held.map_or(writer.draft.generation, |held| held.generation);
+            Part { generation, ..part.clone() }
+        }));
+        let summarized = before.as_ref().map(|_| self.of_kept(|kept| kept.part.index.summarized()));
         writer.sharing = Sharing::Follow {
-            left: published.parts.iter().cloned().collect(),
+            left: self.lacking_index(&writer.written, &summarized.unwrap_or_default()).into(),
             is_same_series: before.is_some(),
             has_purged: !published.purged.is_empty()
                 && before.is_none_or(|before| before.purged_in != head.purged_in),
@@ -129,16 +137,8 @@ impl Offload {
     /// Downloads one index file, or copies a few commands. Returns false if nothing was left to do.
     pub fn step(&mut self) -> Result<bool, StoreError> {
         let writer = &mut self.writer;
-        let own = writer.draft.store.snapshot();
-        while let Sharing::Follow { left, .. } = &mut writer.sharing
-            && let Some(part) = left.pop_front()
-        {
-            writer.frontier = Arc::unwrap_or_clone(part.end.clone());
-            let held = own.as_ref().and_then(|own| own.manifest()?.part_at(part.entries().start));
-            match held.filter(|held| held.object == part.object) {
-                Some(held) => writer.written.push(held.clone()),
-                None => return writer.take_archived(part).map(|()| true),
-            }
+        if writer.download_index()? {
+            return Ok(true);
         }
         let page = self.rest.as_mut().map(|rest| rest.next_page(STEP_BYTES)).transpose()?;
         let Some(page) = page.flatten() else { return Ok(false) };
@@ -164,20 +164,18 @@ fn cut(mut command: Command, start: u64) -> Option<Command> {
 }
 
 impl SnapshotWriter {
-    /// Adds a part of the archive, and downloads its index file. A reader rebuilds that if it is damaged.
-    pub(super) fn take_archived(&mut self, part: Part) -> Result<(), StoreError> {
-        let shared = &self.draft.store.shared;
-        let archive = shared.live.log.archive().ok_or(StoreError::NoArchive)?;
-        let object = part.object.as_ref().expect("a manifest in the archive has only objects");
-        let index = object.read(&*archive.store, part.bytes..object.bytes).map_err(|source| {
-            crate::ReadError::Archive { object: object.name(), source: source.into() }
-        })?;
-        let part = Part { generation: self.draft.generation, ..part };
-        let path = shared.folder.path_of(&part).with_extension("idx");
-        let file = shared.disk.open(&path, OpenMode::CreateNew).map_err(failed)?;
-        file.write_all_at(0, &[&index]).and_then(|()| file.sync()).map_err(failed)?;
-        self.written.push(part);
-        Ok(())
+    /// Downloads the next index file that the parts in the archive need on the disk. Returns false if none was left.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the archive or the disk fails.
+    pub fn download_index(&mut self) -> Result<bool, StoreError> {
+        let Sharing::Follow { left, .. } = &mut self.sharing else { return Ok(false) };
+        let Some(part) = left.pop_front() else { return Ok(false) };
+        let store = &self.draft.store;
+        let next = left.iter().take(READ_AHEAD).filter_map(|next| store.home_of(next).remote);
+        next.for_each(|remote| remote.expect());
+        store.home_of(&part).download(part.entries().start)?;
+        Ok(true)
     }
 
     /// Notes in the new manifest what this generation has changed.

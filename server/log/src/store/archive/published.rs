@@ -74,10 +74,8 @@ impl Published {
             return Ok(false);
         }
         let unpurged = self.frontier.held().beyond(&store.purged());
-        let parts = store.parts();
         for (origin, seq) in unpurged.iter() {
-            let places =
-                parts.with_seq(origin, seq).look_up(|index| index.bundles_of(origin, seq, 1))?;
+            let places = store.reading(|parts| parts.bundles_of(origin, seq, 1))?;
             let chain = self.frontier.head(origin).chain;
             if places.first().is_none_or(|place| (place.last, place.chain) != (seq, chain)) {
                 return Ok(false);

@@ -1,5 +1,6 @@
 //! Tests of stores whose old history is in an archive.
 
+mod index;
 mod model;
 mod node;
 
@@ -281,7 +282,7 @@ fn a_new_node_needs_no_command_of_the_archive() {
         let reads = archive.reads();
         node.install(&giver);
         if has_archive {
-            assert_eq!(archive.reads() - reads, giver.store.archived_parts().len() as u64);
+            assert_eq!(archive.reads() - reads, node.index_copies() as u64);
         }
         assert_eq!(node.store.manifest_id(), giver.store.manifest_id().filter(|_| has_archive));
         assert_eq!(node.store.archived_bytes() > 0, has_archive);
@@ -424,23 +425,29 @@ impl Archive for Stalling {
 #[test]
 fn a_read_that_waits_for_the_archive_holds_up_no_switch() {
     let history = history();
-    let (archive, mut leader) = moved(&history);
+    let (archive, mut leader) = index::in_many_parts(&history);
     let mut node = Node::new(&archive, &history, 5_000);
     let stalling = Arc::new(Stalling(archive, None.into()));
     node.options.archive.as_mut().unwrap().store = stalling.clone();
     node.restart();
     node.follow();
-    // The first part is replaced, and the second one is read.
-    leader.publish(0..1, 0);
-    let position = node.store.kept_parts()[1].positions().start;
-    let barrier = Arc::new(std::sync::Barrier::new(2));
-    *stalling.1.lock() = Some(barrier.clone());
-    let store = node.store.clone();
-    let reader =
-        std::thread::spawn(move || store.read_positions(position, Direction::Forward, 1, 1));
-    barrier.wait();
-    node.follow();
-    barrier.wait();
-    assert_eq!(reader.join().unwrap().unwrap()[0].source.position, position);
-    assert_eq!(node.store.manifest_id(), leader.store.manifest_id());
+    node.restart();
+    // The first part is replaced, and a later one is read.
+    for (nth, has_index) in [(1, false), (node.store.archived_parts().len() - 1, true)] {
+        leader.publish(0..1, 0);
+        let part = node.store.kept_parts().remove(nth);
+        let position = part.positions().start;
+        let copy = node.store.home_of(&part).path(part.entries().start);
+        assert_eq!(node.disk.content(&copy).is_some(), has_index);
+        let barrier = Arc::new(std::sync::Barrier::new(2));
+        *stalling.1.lock() = Some(barrier.clone());
+        let store = node.store.clone();
+        let reader =
+            std::thread::spawn(move || store.read_positions(position, Direction::Forward, 1, 1));
+        barrier.wait();
+        node.follow();
+        barrier.wait();
+        assert_eq!(reader.join().unwrap().unwrap()[0].source.position, position);
+        assert_eq!(node.store.manifest_id(), leader.store.manifest_id());
+    }
 }

@@ -157,7 +157,10 @@ fn a_summary_outlasts_a_purge_of_some_of_its_parts_but_not_of_most() {
 
     let all = node.store.kept_parts().len();
     node.prepare_parts(&one(0..all), 0, 255, &mut gone).unwrap().commit().unwrap();
-    assert!(summaries().is_empty() && node.store.index().summaries() == 0);
+    check_reads(&node.store, &history.known, &left(&history, &gone));
+    while node.store.tend_index().unwrap() {}
+    assert!(summaries().iter().all(|name| !before.contains(name)));
+    assert_eq!(node.store.index().summaries(), summaries().len());
 }
 
 #[test]

@@ -117,6 +117,13 @@ impl Node {
     }
 
     pub fn try_follow(&mut self) -> Result<(), StoreError> {
+        self.switch()?;
+        while self.store.tend_index()? {}
+        Ok(())
+    }
+
+    /// Does the same, without the work on the index that comes later.
+    pub fn switch(&mut self) -> Result<(), StoreError> {
         let held = self.store.manifest_id();
         let Some(newest) = self.look().newest.filter(|it| held.as_ref() != Some(it.id())) else {
             return Ok(());
@@ -220,10 +227,11 @@ impl Node {
     pub fn install(&mut self, giver: &Self) {
         let mut writer = self.store.begin_snapshot(Format::NEWEST).unwrap();
         let mut commands = giver.store.commands(giver.applied + 1);
-        if let Some(parts) =
+        if let Some((parts, summaries)) =
             giver.store.describe_archived().filter(|_| self.store.can_read_archive())
         {
             writer.leave_in_archive(parts).unwrap();
+            summaries.for_each(|piece| writer.take_summary(piece).unwrap());
             commands = giver.store.commands_after_archived(giver.applied + 1);
         }
         while let Some(page) = commands.next_page(1_000).unwrap() {
@@ -255,6 +263,11 @@ impl Node {
             .unwrap();
         let expected = held.iter().filter(|it| it.stream == "cart-1").map(|it| it.position);
         assert!(cart.iter().map(|it| it.position).eq(expected));
+    }
+
+    /// Returns the number of archived parts whose index file is on the disk.
+    pub fn index_copies(&self) -> usize {
+        self.files("snapshot", ".idx").len() - self.files("snapshot", ".seg").len()
     }
 
     /// Returns the files in a folder and below it.
