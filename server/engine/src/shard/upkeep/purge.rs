@@ -87,6 +87,8 @@ struct Progress {
     /// Wait after purges that failed.
     backoff: Backoff,
     copied: Option<Copied>,
+    /// True if the last turn has left work for the archive. The next one follows at once, and does not patrol.
+    is_behind: bool,
 }
 
 pub(in crate::shard) struct Purging {
@@ -99,6 +101,8 @@ pub(in crate::shard) struct Purging {
     archive: Option<Archive>,
     stop: watch::Receiver<bool>,
     rest: Rest,
+    /// Time that was spent waiting for the archive. It counts towards the next pauses.
+    waited: Duration,
     progress: Progress,
 }
 
@@ -123,6 +127,7 @@ impl Purging {
             clock,
             stop,
             rest: Rest::new(Instant::now(), machine.state.tally().applied_bytes()),
+            waited: Duration::ZERO,
             progress: Progress::default(),
         })
     }
@@ -136,6 +141,8 @@ impl Purging {
             .try_lock()
             .map(|_upkeep| self.machine.state.tally().snapshots_installed());
         let Some(installs) = steady else { return false };
+        // The pace follows the log's growth also while there are no steps.
+        self.rest.after(Duration::ZERO, Instant::now(), self.machine.state.tally().applied_bytes());
         let is_new = installs != self.progress.installs;
         if is_new {
             self.progress = Progress { installs, ..Progress::default() };
@@ -365,7 +372,9 @@ impl Purging {
             .await?;
         let applied_bytes = self.machine.state.tally().applied_bytes();
         let pause = self.rest.after(took, Instant::now(), applied_bytes);
-        self.pause(pause).await?;
+        let rested = pause.min(self.waited);
+        self.waited -= rested;
+        self.pause(pause - rested).await?;
         Ok(done)
     }
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anabranch_core::errors::causes;
 use anabranch_core::format::Feature;
@@ -13,6 +14,7 @@ use anabranch_log::store::{
     ArchiveError, Archiver, Boundary, Found, Obstacle, Part, Published, Reader, Urgency,
 };
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::copy::{Copying, Thinning, Written};
 use super::plan::{Candidate, Plan};
@@ -22,6 +24,9 @@ use super::{CATCH_UP_WITHIN, Purging, Skipped};
 use crate::shard::ArchiveTimes;
 use crate::shard::machine::Checkpointer;
 use crate::shard::upkeep::fellows::{Fellows, IfEmpty};
+
+/// Most waiting that counts as rest. So steps follow each other without a pause only for a short time.
+const WAITED_MAX: Duration = Duration::from_secs(1);
 
 /// Findings of compaction.
 pub(in crate::shard) struct Waste {
@@ -58,8 +63,10 @@ enum Standing {
 impl Purging {
     /// Returns true if there is more work at once.
     pub(super) async fn archive_turn(&mut self, archive: &Archive, waste: Waste) -> bool {
-        let problem = match self.try_archive_turn(archive, waste).await {
+        let is_behind = std::mem::take(&mut self.progress.is_behind);
+        let problem = match self.try_archive_turn(archive, waste, is_behind).await {
             Ok(has_more) => {
+                self.progress.is_behind = has_more;
                 self.machine.state.set_archive_problem(None);
                 return has_more;
             }
@@ -84,11 +91,19 @@ impl Purging {
         false
     }
 
-    async fn try_archive_turn(&mut self, archive: &Archive, waste: Waste) -> Result<bool, Skipped> {
+    async fn try_archive_turn(
+        &mut self,
+        archive: &Archive,
+        waste: Waste,
+        is_behind: bool,
+    ) -> Result<bool, Skipped> {
         let state = Arc::clone(&self.machine.state);
         let Some(life) = state.region(|region| region.origin().cloned()) else { return Ok(false) };
         if !self.check_place(archive, &life).await? {
             return Ok(false);
+        }
+        if !is_behind {
+            self.ask(archive, Archiver::patrol).await?;
         }
         if !state.region(|region| region.format().allows(Feature::PARTS)) {
             let is_due = self
@@ -124,14 +139,17 @@ impl Purging {
         ask: impl FnOnce(&mut Archiver) -> Result<T, ArchiveError> + Send + 'static,
     ) -> Result<T, Skipped> {
         let archiver = Arc::clone(&archive.archiver);
-        self.work(move |_| Ok(ask(&mut archiver.lock())?)).await
+        let began = Instant::now();
+        let answer = self.work(move |_| Ok(ask(&mut archiver.lock())?)).await;
+        self.waited = WAITED_MAX.min(self.waited + began.elapsed());
+        answer
     }
 
     fn fellows(&self) -> Fellows<'_> {
         Fellows { raft: &self.raft, parts: &self.machine.parts }
     }
 
-    /// Checks that the place is the region's archive, and that it has its objects. Returns false until it has begun.
+    /// Checks that the place is the region's archive. Returns false until it has begun.
     async fn check_place(&mut self, archive: &Archive, life: &Origin) -> Result<bool, Skipped> {
         let own = life.clone();
         if self.ask(archive, move |archiver| archiver.would_begin(&own)).await? {
@@ -144,8 +162,7 @@ impl Purging {
             }
         }
         let own = life.clone();
-        self.ask(archive, move |archiver| archiver.check(&own).and_then(|()| archiver.patrol()))
-            .await?;
+        self.ask(archive, move |archiver| archiver.check(&own)).await?;
         Ok(true)
     }
 
