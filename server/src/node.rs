@@ -524,9 +524,9 @@ async fn parts(
 fn open_archive(
     config: &ValidConfig,
     storage: &dyn Storage,
-) -> Result<Option<ArchiveOptions>, StartError> {
+) -> std::io::Result<Option<ArchiveOptions>> {
     let Some(archive) = &config.archive else { return Ok(None) };
-    let store = storage.archive(&archive.to).map_err(StartError::Archive)?;
+    let store = storage.archive(&archive.to)?;
     Ok(Some(ArchiveOptions { store, cache_bytes: archive.cache_size.0 }))
 }
 
@@ -535,7 +535,7 @@ async fn open_shards(
     folder: &DataFolder,
     parts: ShardParts,
 ) -> Result<BTreeMap<ShardId, Shard>, StartError> {
-    let archive = open_archive(config, &*parts.storage)?;
+    let archive = open_archive(config, &*parts.storage).map_err(StartError::Archive)?;
     let mut shards = BTreeMap::new();
     for id in (0..config.shards).map(ShardId) {
         // `check_life` reports a record that cannot be read.

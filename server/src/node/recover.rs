@@ -10,6 +10,7 @@ use anabranch_core::{Format, ShardId};
 use anabranch_log::store::{Snapshot, StoreError};
 use anabranch_log::{Log, RecordId};
 
+use super::restore::take_over;
 use super::stopped::Stopped;
 use super::{Environment, RestoreError, Scope, StartError, shard_config};
 use crate::config::ValidConfig;
@@ -127,7 +128,7 @@ impl Survivor {
     pub async fn recover(self, scope: Scope) -> Result<(), RecoverError> {
         scope.check_peers(&self.config)?;
         for (log, end) in &self.logs {
-            let take_over = scope.take_over(&self.config, &*self.seeds);
+            let take_over = scope.incarnation(&*self.seeds).map(|it| take_over(&self.config, it));
             assert!(take_over.is_some(), "only a region or an installation is recovered");
             commit_through(log, end.last, take_over).await.map_err(RestoreError::from)?;
             cancel_debt(log).map_err(RestoreError::from)?;

@@ -10,13 +10,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anabranch_core::format::Feature;
-use anabranch_core::{Command, DecodeError, Incarnation, ShardId};
+use anabranch_core::{Command, DecodeError, Incarnation, Origin, ShardId};
+use anabranch_log::archive::ArchiveOptions;
 use anabranch_log::compressed::Compressor;
 use anabranch_log::disk::Disk;
-use anabranch_log::{Log, LogError, OpenError, Record, RecordKind};
+use anabranch_log::store::FirstParts;
+use anabranch_log::{Log, LogError, LogOptions, OpenError, Record, RecordKind};
 use tokio::sync::oneshot;
 
-use super::{Environment, shard_config};
+use super::{Environment, open_archive, shard_config};
 use crate::config::ValidConfig;
 use crate::env::{Seeds, Storage};
 use crate::identity::{DataFolder, FolderError};
@@ -41,15 +43,14 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// Returns the start of a new incarnation, unless the region still runs. The old one may have given out more numbers.
-    pub(super) fn take_over(self, config: &ValidConfig, seeds: &dyn Seeds) -> Option<TakeOver> {
+    /// Returns a new incarnation, unless the region still runs. The old one may have given out more numbers.
+    pub(super) fn incarnation(self, seeds: &dyn Seeds) -> Option<Incarnation> {
         let incarnation = match self {
             Self::Node => return None,
             Self::Region => Incarnation::of_guest(seeds.next_u64()),
             Self::Installation => Incarnation::of_restorer(seeds.next_u64()),
         };
-        let command = Command::Renew { incarnation: incarnation.with_rising_positions() }.encode();
-        Some(TakeOver { id: config.node.0, node: config.addresses.clone(), command })
+        Some(incarnation.with_rising_positions())
     }
 
     pub(super) fn check_peers(self, config: &ValidConfig) -> Result<(), RestoreError> {
@@ -58,6 +59,12 @@ impl Scope {
         }
         Ok(())
     }
+}
+
+/// Returns the start of an incarnation, with this node as its only voter.
+pub(super) fn take_over(config: &ValidConfig, incarnation: Incarnation) -> TakeOver {
+    let command = Command::Renew { incarnation }.encode();
+    TakeOver { id: config.node.0, node: config.addresses.clone(), command }
 }
 
 /// Reason why no data folder was made.
@@ -98,6 +105,9 @@ pub enum RestoreError {
     /// The snapshot cannot be read or written.
     #[error("failed to restore the snapshot of the backup")]
     Snapshot(#[from] SnapshotError),
+    /// The address of the archive is wrong.
+    #[error("failed to open the archive")]
+    Archive(#[source] io::Error),
     /// The identity cannot be written.
     #[error(transparent)]
     Folder(#[from] FolderError),
@@ -125,6 +135,8 @@ pub struct Restore {
     /// Shard that is being restored, and its log.
     shard: ShardId,
     log: Log,
+    /// Incarnation that this log is going to take.
+    incarnation: Option<Incarnation>,
     /// Present once the log has a format that allows it. The plain log may be larger than the disk.
     compressor: Option<Compressor>,
     /// Outcome of the newest write. The caller fetches more entries meanwhile.
@@ -137,6 +149,9 @@ struct Claim {
     folder: DataFolder,
     /// Its disk, without encryption.
     disk: Arc<dyn Disk>,
+    /// Present if old events go to the archive, with the origins that may have objects there.
+    archive: Option<ArchiveOptions>,
+    lives: Vec<Origin>,
     is_kept: bool,
 }
 
@@ -154,13 +169,19 @@ impl Restore {
         let disk = storage.disk(&config.data_dir);
         check(&config, &*disk, scope)?;
         let folder = DataFolder::open(&config.data_dir, disk.clone(), &config.owner(), &*seeds)?;
-        let claim = Claim { folder, disk: disk.clone(), is_kept: false };
+        let mut claim =
+            Claim { folder, disk: disk.clone(), archive: None, lives: Vec::new(), is_kept: false };
+        // A running region has its archive already, and only its leader writes there.
+        if scope != Scope::Node {
+            claim.archive = open_archive(&config, &*storage).map_err(RestoreError::Archive)?;
+        }
         let at_rest =
             AtRest::of_node(disk.clone(), config.disk_key.as_ref(), seeds.clone()).await?;
         let disk = at_rest.map_or(disk, |at_rest| at_rest.disk());
         let shard = ShardId(0);
-        let log = open_log(&config, &*storage, &disk, shard)?;
+        let log = open_log(&config, &*storage, &disk, shard, claim.archive.clone())?;
         Ok(Self {
+            incarnation: scope.incarnation(&*seeds),
             config,
             scope,
             seeds,
@@ -179,14 +200,24 @@ impl Restore {
         self.end_log().await?;
         self.shard.0 += 1;
         self.compressor = None;
-        self.log = open_log(&self.config, &*self.storage, &self.disk, self.shard)?;
+        self.incarnation = self.scope.incarnation(&*self.seeds);
+        let archive = self.claim.archive.clone();
+        self.log = open_log(&self.config, &*self.storage, &self.disk, self.shard, archive)?;
         Ok(())
     }
 
     /// Returns the receiver for the snapshot with which a backup begins.
-    pub fn begin_snapshot(&self) -> Result<Filling, RestoreError> {
+    pub fn begin_snapshot(&mut self) -> Result<Filling, RestoreError> {
         let config = unfinished(&self.config, self.shard);
-        Ok(Filling::begin(self.disk.clone(), &config, self.log.clone())?)
+        let mut filling = Filling::begin(self.disk.clone(), &config, self.log.clone())?;
+        if let Some(incarnation) = self.incarnation.filter(|_| self.claim.archive.is_some()) {
+            let life =
+                Origin { region: self.config.region.clone(), incarnation, shard: self.shard };
+            self.claim.lives.push(life.clone());
+            let [high, low] = [(); 2].map(|()| u128::from(self.seeds.next_u64()));
+            filling.upload_parts(life, high << 64 | low);
+        }
+        Ok(filling)
     }
 
     /// Checks and installs the snapshot. The entries after it may follow.
@@ -245,7 +276,7 @@ impl Restore {
     async fn end_log(&mut self) -> Result<(), RestoreError> {
         self.claim.folder.incarnation(self.shard)?.ok_or(RestoreError::Unborn)?;
         self.await_written().await?;
-        commit_all(&self.log, self.scope.take_over(&self.config, &*self.seeds)).await?;
+        commit_all(&self.log, self.incarnation.map(|it| take_over(&self.config, it))).await?;
         self.log.close();
         Ok(())
     }
@@ -279,6 +310,11 @@ impl Drop for Claim {
         }
         // The caller reports the error that led here. The next restore refuses a folder with remains.
         let _ = remove_all(&*self.disk, Path::new(UNFINISHED));
+        if let Some(archive) = &self.archive {
+            for life in self.lives.drain(..) {
+                let _ = FirstParts::remove(&*archive.store, life);
+            }
+        }
         for file in [at_rest::FILE, at_rest::NEW_FILE] {
             let _ = self.disk.remove(Path::new(file));
         }
@@ -304,10 +340,11 @@ fn open_log(
     storage: &dyn Storage,
     disk: &Arc<dyn Disk>,
     shard: ShardId,
+    archive: Option<ArchiveOptions>,
 ) -> Result<Log, RestoreError> {
     let shard = unfinished(config, shard);
     let dir = shard.dir.join("log");
-    let (log, writer, _) = Log::open(Arc::clone(disk), &dir, shard.log)?;
+    let (log, writer, _) = Log::open(Arc::clone(disk), &dir, LogOptions { archive, ..shard.log })?;
     storage.drive(writer)?;
     log.refuse_when_full();
     Ok(log)

@@ -31,7 +31,11 @@ impl Stopped {
         let plain = storage.disk(&config.data_dir);
         let at_rest = AtRest::of_node(plain.clone(), config.disk_key.as_ref(), seeds.clone()).await;
         let disk = at_rest?.map_or(plain, |at_rest| at_rest.disk());
-        Ok(Self { folder, disk, archive: open_archive(config, &**storage)? })
+        Ok(Self {
+            folder,
+            disk,
+            archive: open_archive(config, &**storage).map_err(StartError::Archive)?,
+        })
     }
 
     /// Returns the checkpoints, without opening the store of states.

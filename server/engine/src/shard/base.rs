@@ -8,6 +8,7 @@ use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::order::Mark;
 use anabranch_core::{Chain, Context};
 use anabranch_log::derived::heads::Pin;
+use anabranch_raft::Resume;
 use bytes::Bytes;
 
 use super::order::{OrderView, decode_marks, encode_marks};
@@ -35,6 +36,11 @@ pub struct Base {
 }
 
 impl Base {
+    /// Returns the state from which Raft continues.
+    pub(super) fn resume(&self) -> Resume {
+        Resume { index: self.entry, bytes: self.resume.clone() }
+    }
+
     /// Returns the form that is the same on every node.
     pub fn encode(&self) -> Bytes {
         self.encode_after(Vec::new())

@@ -16,7 +16,7 @@ use std::io;
 
 use anabranch_core::DecodeError;
 use anabranch_log::LogError;
-use anabranch_log::store::StoreError;
+use anabranch_log::store::{ArchiveError, StoreError};
 
 pub use chunk::{Chunk, commands_in};
 pub(super) use filling::refetch;
@@ -43,6 +43,11 @@ pub enum SnapshotError {
     /// The events were not read or stored.
     #[error("failed to copy the events of a snapshot")]
     Store(#[from] StoreError),
+    /// The old events of a backup were not written into the archive.
+    #[error(
+        "failed to write old events into the archive; change `archive.to`, or remove that section to keep them on the disk"
+    )]
+    Archive(#[source] ArchiveError),
     /// The state or the heads were not stored.
     #[error("failed to store the state of a snapshot")]
     State(#[from] io::Error),
@@ -52,6 +57,15 @@ pub enum SnapshotError {
     /// No other node has replaced a damaged snapshot.
     #[error("no other node of the region has sent a snapshot")]
     NoGiver,
+}
+
+impl From<ArchiveError> for SnapshotError {
+    fn from(error: ArchiveError) -> Self {
+        match error {
+            ArchiveError::Store(error) if !error.is_of_archive() => Self::Store(error),
+            error => Self::Archive(error),
+        }
+    }
 }
 
 impl SnapshotError {

@@ -51,7 +51,7 @@ use crate::log::Log;
 use recovery::IndexedLog;
 
 pub use archive::{
-    ArchiveError, Archiver, Found, Obstacle, Offload, Published, Reader, Summaries,
+    ArchiveError, Archiver, FirstParts, Found, Obstacle, Offload, Published, Reader, Summaries,
     Urgency, commands_in_copy,
 };
 pub use commands::{Boundary, Commands};

@@ -225,9 +225,20 @@ async fn generations_of_a_backup_share_parts_and_restore_a_region_without_its_ar
     at(&eu, "backup verify");
 
     std::fs::remove_dir_all(archive.join("eu")).unwrap();
-    at(&eu, &format!("restore {} --as installation", place.display()));
+    let restore = format!("restore {} --as installation", place.display());
+    std::fs::write(archive.join("eu"), "nothing can be read or written below a file").unwrap();
+    assert!(try_at(&eu, &restore).unwrap_err().contains("change `archive.to`"));
+    std::fs::remove_file(archive.join("eu")).unwrap();
+    at(&eu, &restore);
+    assert!(holds(&archive, "public!") && !holds(&eu.data(), "public!"));
+    let uploaded =
+        || Vec::from_iter(files_in(&archive).into_iter().filter(|it| holds(it, "public!")));
+    let first = uploaded();
     eu.start();
     begins_with(&eu, "regional", &events);
+    fill(&eu, &["later", "newer", "newest"]).await;
+    eventually("newer events follow", || has_moved(&eu, "later!"));
+    assert!(uploaded() == first && !at(&eu, "status").contains("no replaced objects"));
 }
 
 #[tokio::test]

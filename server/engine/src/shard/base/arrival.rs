@@ -65,6 +65,11 @@ impl Arrival {
         self.arrived.region.format()
     }
 
+    /// Returns the base.
+    pub fn base(&self) -> &Base {
+        &self.arrived.base
+    }
+
     /// Adds the next head.
     ///
     /// # Errors

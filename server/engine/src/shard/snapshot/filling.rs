@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::{Format, Incarnation};
+use anabranch_core::{Format, Incarnation, Origin};
 use anabranch_log::disk::Disk;
 use anabranch_log::store::{Store, StoreOptions};
 use anabranch_log::{Log, RecordId};
@@ -56,6 +56,12 @@ impl Filling {
         let index = config.dir.join("index");
         let store = Store::open_empty(Arc::clone(&disk), &index, log.clone(), &options)?;
         Ok(Self { intake: Intake::new(disk, config, store, Sender::Backup), log })
+    }
+
+    /// Lets the old events of a backup go to the log's archive, if it has one. The log must then take `life`, which no
+    /// other log has. `random` makes the names of the objects unique.
+    pub fn upload_parts(&mut self, life: Origin, random: u128) {
+        self.intake.upload_parts(life, random);
     }
 
     /// Stores the next chunk.

@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anabranch_core::Command;
+use anabranch_core::{Command, Origin};
 use anabranch_log::RecordId;
 use anabranch_log::disk::Disk;
-use anabranch_log::store::{PreparedSnapshot, SnapshotWriter, Store, StoreError, commands_in_copy};
+use anabranch_log::store::{
+    FirstParts, PreparedSnapshot, SnapshotWriter, Store, StoreError, commands_in_copy,
+};
 use anabranch_raft::Resume;
 use bytes::Bytes;
 
@@ -30,6 +32,8 @@ pub(super) struct Intake {
     /// Present once it has come.
     pub(super) archived: Option<Archived>,
     views: Option<ViewsFile>,
+    /// Present if the parts of a backup go to the archive, until they are there.
+    first_parts: Option<FirstParts>,
 }
 
 /// The maker of a stream. It decides which chunks may stand for the events in the archive.
@@ -75,7 +79,13 @@ impl Intake {
             pieces: Vec::new(),
             archived: None,
             views: None,
+            first_parts: None,
         }
+    }
+
+    /// Sends the parts of a backup to the archive, if the log has one. See [`FirstParts::new`].
+    pub(super) fn upload_parts(&mut self, life: Origin, random: u128) {
+        self.first_parts = self.store.archiver().map(|it| FirstParts::new(it, life, random));
     }
 
     /// Returns true if the stream may name parts in the archive.
@@ -89,19 +99,19 @@ impl Intake {
         chunk: Bytes,
         mut see: impl FnMut(&Command),
     ) -> Result<(), SnapshotError> {
-        let stage = std::mem::replace(&mut self.stage, Stage::Failed);
+        let mut stage = std::mem::replace(&mut self.stage, Stage::Failed);
         let (number, chunk) = Chunk::decode(chunk)?;
         // A missing part leaves a hole in the positions.
         if !matches!(chunk, Chunk::Part(_)) {
             require(number == self.number, "a chunk is missing or repeated")?;
             self.number += 1;
-        }
-        let chunk = match chunk {
-            Chunk::Part(copy) if self.sender == Sender::Backup => {
-                Chunk::Commands(commands_in_copy(copy)?)
+            if let Stage::Content(arrival, writer) = &mut stage
+                && let Some(first_parts) = self.first_parts.take()
+            {
+                let base = arrival.base();
+                first_parts.finish(writer, base.resume().entry()?, base.horizon.clone())?;
             }
-            chunk => chunk,
-        };
+        }
         let is_from_node = self.sender == Sender::Node;
         self.stage = match (stage, chunk) {
             (Stage::Begin, Chunk::Begin { state_bytes }) => {
@@ -134,6 +144,16 @@ impl Intake {
                 let create = || ViewsFile::create(&*self.disk, &writer.attachment());
                 let file = self.views.take().map_or_else(create, Ok)?;
                 self.views.insert(file).push(batch)?;
+                Stage::Content(arrival, writer)
+            }
+            (Stage::Content(arrival, mut writer), Chunk::Part(copy))
+                if self.sender == Sender::Backup =>
+            {
+                let commands = commands_in_copy(copy)?;
+                match &mut self.first_parts {
+                    Some(first_parts) => first_parts.push(&mut writer, &commands)?,
+                    None => commands.iter().try_for_each(|command| writer.push(command))?,
+                }
                 Stage::Content(arrival, writer)
             }
             (Stage::Content(arrival, mut writer), Chunk::Commands(commands)) => {
@@ -189,7 +209,7 @@ impl Intake {
         let fit = store_equals(events, region).is_ok() && events.stamp <= region.last_stamp();
         require(fit, "its events do not fit its state")?;
         edit(&mut arrived)?;
-        let resume = Resume { index: arrived.base().entry, bytes: arrived.base().resume.clone() };
+        let resume = arrived.base().resume();
         let last = resume.entry()?;
         let stamp = arrived.region().last_stamp();
         let prepared = writer.finish_install(last, stamp, &[arrived.stored()])?;

@@ -119,7 +119,7 @@ impl Source {
         });
         let (base, listing, (commands, parts, names, newest_stamp)) =
             captured.ok_or(SnapshotError::Empty)?;
-        let resume = Resume { index: base.entry, bytes: base.resume.clone() };
+        let resume = base.resume();
         // All shards of a node share their states, but each has its own snapshots.
         let views = (names.is_some() && machine.config.shards == 1).then(|| Views {
             shard: Arc::clone(state),

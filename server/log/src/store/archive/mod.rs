@@ -9,6 +9,7 @@ mod index;
 mod join;
 mod offload;
 mod published;
+mod restore;
 mod sweep;
 #[cfg(test)]
 pub(super) mod tests;
@@ -32,6 +33,7 @@ pub use join::Summaries;
 pub(super) use offload::Sharing;
 pub use offload::{Obstacle, Offload};
 pub use published::Published;
+pub use restore::FirstParts;
 pub use sweep::Reader;
 
 /// Reason why the archive was not changed or followed. The store is as it was, and the next round tries again.

@@ -40,7 +40,8 @@ impl Archiver {
         writer: &mut SnapshotWriter,
     ) -> Result<(), ArchiveError> {
         let shared = &self.store.shared;
-        for part in writer.written.iter_mut().filter(|part| !part.is_archived()) {
+        let uploaded = writer.written.partition_point(Part::is_archived);
+        for part in &mut writer.written[uploaded..] {
             let id = writer.sharing.id_at(part.positions().start).expect("the archiver began it");
             let segment = shared.folder.path_of(part);
             let files = [segment.with_extension("idx"), segment];
@@ -75,14 +76,23 @@ impl Archiver {
         writer.end_range()?;
         self.upload(found, &mut writer)?;
         let published = Published { horizon, ..self.describe(found, &writer, has_purged, now_ms)? };
+        self.create(&published, &writer.written)
+    }
+
+    /// Creates a manifest whose `new` parts are uploaded.
+    pub(super) fn create(
+        &mut self,
+        published: &Published,
+        new: &[Part],
+    ) -> Result<(), ArchiveError> {
         // The archive may have been unmounted for a moment, while one of the objects was written.
-        for object in writer.written.iter().filter_map(|part| part.object.as_ref()) {
+        for object in new.iter().filter_map(|part| part.object.as_ref()) {
             object.look_for(&*self.archive.store)?;
         }
-        self.check(&found.next.life)?;
+        self.check(&published.id().life)?;
         // A write that fails may still have taken effect.
         self.unpublished.clear();
-        let (name, bytes) = (found.next.name(), published.encode());
+        let (name, bytes) = (published.id().name(), published.encode());
         if planted::is(Bug::ManifestOverwritten) {
             return Ok(self.archive.store.replace(&name, bytes)?);
         }
