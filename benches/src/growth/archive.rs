@@ -1,6 +1,7 @@
 //! A store whose old history is in an S3 server. `scripts/s3.py --bench` starts that server, and sets the environment.
 
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 use anabranch_client::{NewEvent, Order, Rule, Scope, event};
@@ -11,7 +12,7 @@ use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use super::bucket::{BUCKET, Bucket, Mode, UP};
-use super::store::{MIB, Store, busy_stream};
+use super::store::{MIB, NODE, Store, busy_stream};
 use super::{Figures, GrowthArgs, copies, figures};
 use crate::disasters::GIVE_UP_AFTER;
 use crate::processes::Launch;
@@ -21,6 +22,7 @@ use crate::{disk, replay};
 /// Distance of the proxy's port from the first one.
 const PROXY_AT: u16 = 299;
 const FAR: Mode = Mode::Delays(Duration::from_millis(30));
+const ANY_PORT: &str = "127.0.0.1:0";
 const BATCH: u64 = 100;
 const SEGMENT_BYTES: u64 = 4 << 20;
 /// Aggregate of [`RARE`]. That stream does not expire, and the others have no aggregate: it would keep their stubs.
@@ -32,6 +34,10 @@ const RARE_EVENTS: u64 = 5;
 /// Pause between two rounds, as it is written in the configuration, and one in which no round disturbs a count.
 const OFTEN: &str = "\"250ms\"";
 const NEVER: &str = "\"77h\"";
+/// The same while a node joins. Each round asks for 64 objects, and those requests count as its downloads.
+const SELDOM: &str = "\"4001ms\"";
+/// Time without appends after which background work has its full pace.
+const IDLE: Duration = Duration::from_secs(12);
 /// Time without progress after which the node has nothing more to move.
 const QUIET: Duration = Duration::from_secs(6);
 const LOOK: Duration = Duration::from_millis(50);
@@ -53,7 +59,11 @@ pub async fn measure(
     let mut store = Store::start(args, launch).await?;
 
     bucket.set(Mode::Absent);
+    // A node counts Kafka's offsets only if it has that port.
+    store.target.processes()?.edit(NODE, |config| config.listen.kafka = Some(ANY_PORT.into()))?;
+    store.restart().await?;
     store.client.define(DEFINITION).await?;
+    store.client.group("shipping").create().category("rare").await?;
     fill(&store, 0..events / 2).await?;
     await_compression(&store).await?;
     let sealed = store.sealed()?;
@@ -78,6 +88,10 @@ pub async fn measure(
         hang(&store, &bucket).await?,
     ));
     all.extend(copies::backups(&mut store).await?);
+    store.target.processes()?.reconfigure(0, OFTEN, SELDOM)?;
+    store.restart().await?;
+    sleep(QUIET).await;
+    await_silence(&bucket).await;
     let (of_node, _process) = copies::new_node(&mut store, &bucket, RARE).await?;
     all.extend(of_node);
     all.push((
@@ -123,6 +137,7 @@ async fn await_compression(store: &Store) -> anyhow::Result<()> {
 
 /// Lets the node reach the bucket. Returns the plain bytes that it moves in a second, from its first request on.
 async fn upload(store: &Store, bucket: &Bucket, mode: Mode) -> anyhow::Result<f64> {
+    sleep(IDLE).await;
     let before = store.client.status().await?.archived_bytes;
     let [requests, _] = bucket.traffic();
     bucket.set(mode);
@@ -156,6 +171,13 @@ async fn read(store: &mut Store, bucket: &Bucket) -> anyhow::Result<Figures> {
     restart(store, bucket).await?;
     let mut files = disk::files(&store.data)?;
     files.retain(|path, _| !path.starts_with(store.data.join("shard-0/log")));
+    let mib_of = |is_it: &dyn Fn(&Path) -> bool| {
+        files.iter().filter(|(path, _)| is_it(path)).map(|(_, bytes)| bytes).sum::<u64>() as f64
+            / MIB
+    };
+    let summaries = mib_of(&|path| path.extension().is_some_and(|it| it == "sum"));
+    let index = mib_of(&|path| path.extension().is_some_and(|it| it == "idx"));
+    let states = mib_of(&|path| path.starts_with(store.data.join("states")));
     let memory = store.memory()?;
     let before = bucket.traffic();
     let rare = store.client.read_stream(RARE).collect().await?;
@@ -176,6 +198,9 @@ async fn read(store: &mut Store, bucket: &Bucket) -> anyhow::Result<Figures> {
             "disk without the newest segments and the cache, MiB",
             files.values().sum::<u64>() as f64 / MIB,
         ),
+        ("summaries in it, MiB", summaries),
+        ("index files in it, MiB", index),
+        ("aggregates and offsets in it, MiB", states),
         ("files in it", files.len() as f64),
         ("memory after a start, MiB", memory / MIB),
         ("cold read of 5 scattered events, MB", (bytes - before[1]) / 1e6),
