@@ -222,5 +222,6 @@ impl Search<'_> {
 }
 
 fn unreadable(error: &dyn Error) -> Refusal {
-    Refusal::no_leader(format!("the leader cannot read the events for the condition: {error}"))
+    let why = anabranch_core::errors::causes(error);
+    Refusal::no_leader(format!("the leader cannot read the events for the condition: {why}"))
 }

@@ -41,7 +41,8 @@ impl Gateway {
     async fn schema(&self, shard: &Shard, category: &str) -> Result<Current, Refusal> {
         let current = self.inner.schemas.of(&**shard.state(), category).await;
         current.map_err(|error| {
-            Refusal::no_leader(format!("this node cannot read the schema of {category}: {error}"))
+            let why = anabranch_core::errors::causes(&error);
+            Refusal::no_leader(format!("this node cannot read the schema of {category}: {why}"))
         })
     }
 

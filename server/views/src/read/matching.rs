@@ -58,9 +58,7 @@ pub fn first_failure(
     let mut is_new = |one: &PlacedEvent| {
         one.seq() > after.seq(one.origin()) && within.contains(&one.event.stream)
     };
-    // Without a cursor, no old bundle is read to find the start. It may be in the archive.
-    let start = if after.is_empty() { 0 } else { first_uncovered(store, upto, after)? };
-    let mut open = start..upto.position;
+    let mut open = first_uncovered(store, upto, after)?..upto.position;
     let mut counts = |one: &PlacedEvent| is_new(one) && !is_deleted(view, one);
     let matched = first_stored(store, &target, query, open.clone(), &mut counts)?;
     let Some(read) = guarding(condition, read).filter(|_| matched.is_none()) else {

@@ -251,6 +251,8 @@ fn open_ordered_back<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
         }
         From::End | From::Revision(_) | From::Cursor(_) => end,
     };
-    let stretch = Stretch::between(span, finality, &start..&end, index::Direction::Backward)?;
-    Ok(Box::new(OrderedBack { stretch, selection: selection(spec) }))
+    let selection = selection(spec);
+    let stretch =
+        Stretch::between(span, finality, &start..&end, index::Direction::Backward, &selection)?;
+    Ok(Box::new(OrderedBack { stretch, selection }))
 }

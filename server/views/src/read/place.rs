@@ -148,6 +148,13 @@ pub(super) fn last_near(
     let (mut low, mut high) = seqs.into_inner();
     let is_forward = direction == Direction::Forward;
     let archived = store.last_archived(origin);
+    if is_forward
+        && low < archived
+        && archived <= high
+        && before(&held_bundle(store, origin, archived)?)
+    {
+        low = archived;
+    }
     let mut stride = 1;
     while low.plus(stride) < high {
         let probe = if is_forward {
@@ -225,7 +232,11 @@ pub fn first_uncovered(
     snapshot: &Snapshot,
     covered: &Context,
 ) -> Result<u64, StoreError> {
-    if planted::is(Bug::CursorByPosition) && !covered.is_empty() {
+    // The first bundle may be in the archive.
+    if covered.is_empty() {
+        return Ok(0);
+    }
+    if planted::is(Bug::CursorByPosition) {
         return Ok(covered.events().min(snapshot.position));
     }
     let mut first = snapshot.position;
@@ -239,7 +250,7 @@ pub fn first_uncovered(
             first = first.min(slice.source.position + next.0 - slice.bundle().first().0);
         }
     }
-    if planted::is(Bug::ResumesOneLate) && !covered.is_empty() {
+    if planted::is(Bug::ResumesOneLate) {
         first = (first + 1).min(snapshot.position);
     }
     Ok(first)

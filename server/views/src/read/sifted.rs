@@ -54,7 +54,8 @@ impl Sifted {
         if self.bound.is_none() && !planted::is(Bug::SleeperMissesFinal) {
             self.awaited = self.first_open(span, &finality)?;
         }
-        Stretch::between(span, finality, &start..&self.end, Direction::Forward)
+        let selection = &self.coverage.selection;
+        Stretch::between(span, finality, &start..&self.end, Direction::Forward, selection)
     }
 
     /// Returns the place of the first bundle after the final part that may have a selected event.

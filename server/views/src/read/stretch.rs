@@ -61,6 +61,7 @@ impl Stretch {
         finality: Arc<Finality>,
         cuts: Range<&Context>,
         direction: Direction,
+        selection: &Selection,
     ) -> Result<Self, StoreError> {
         let mut lanes = Vec::new();
         for (origin, end) in cuts.end.iter() {
@@ -77,6 +78,9 @@ impl Stretch {
                 streak: 0,
                 generation: 0,
             };
+            if direction == Direction::Forward && !lane.open.is_empty() {
+                lane.skip_archived(span.store(origin), selection)?;
+            }
             lane.look_ahead(span.store(origin), &finality, direction)?;
             lanes.push(lane);
         }
@@ -157,6 +161,20 @@ impl Stretch {
 }
 
 impl Lane {
+    /// Skips the archived events if none of them is selected. Even the rank of the first one would need the archive.
+    fn skip_archived(&mut self, store: &Store, selection: &Selection) -> Result<(), StoreError> {
+        // More may move meanwhile, so this comes before the end of the search.
+        let last = store.last_archived(&self.origin);
+        let Some(part) = store.archived_with(&self.origin, self.open.start) else { return Ok(()) };
+        let positions = part.positions().start..store.archived_end();
+        let found = selection.candidates(store, positions, Direction::Forward, 1)?;
+        if found.runs.is_empty() && found.rest.is_empty() {
+            self.open.start = last.next().clamp(self.open.start, self.open.end);
+            self.high = before(self.open.start);
+        }
+        Ok(())
+    }
+
     fn look_ahead(
         &mut self,
         store: &Store,
