@@ -20,6 +20,8 @@ use crate::env::Seeds;
 const IDENTITY_FILE: &str = "identity.toml";
 /// Name of the file that is locked while a process uses the folder.
 pub const LOCK_FILE: &str = "lock";
+/// Folder in which a restore keeps the shards' folders until all their logs are whole.
+pub(crate) const UNFINISHED: &str = "restoring";
 const HEADER: &str = "# Whose folder this is. Written by anabranch; do not edit.\n";
 
 /// Owner of a data folder.
@@ -45,6 +47,12 @@ pub enum FolderError {
         path: PathBuf,
         /// Error of the operating system.
         source: io::Error,
+    },
+    /// A restore runs, or was killed.
+    #[error("data directory {path} has an unfinished restore; empty it, and restore again")]
+    Unfinished {
+        /// The folder.
+        path: PathBuf,
     },
     /// Another process uses the folder.
     #[error("data directory {path} is in use by another process")]
@@ -190,7 +198,7 @@ impl DataFolder {
     /// Checks that a folder is new, or belongs to `owner`. Changes nothing, so its node may be running.
     ///
     /// # Errors
-    /// [`FolderError::Foreign`], [`FolderError::Damaged`] or [`FolderError::Io`].
+    /// [`FolderError::Foreign`], [`FolderError::Unfinished`], [`FolderError::Damaged`] or [`FolderError::Io`].
     pub fn check(path: &Path, disk: &dyn Disk, owner: &Owner) -> Result<(), FolderError> {
         identity_of(path, disk, owner).map(drop)
     }
@@ -306,6 +314,9 @@ fn identity_of(
     disk: &dyn Disk,
     owner: &Owner,
 ) -> Result<Option<Written>, FolderError> {
+    if disk.list(Path::new(UNFINISHED)).is_ok_and(|shards| !shards.is_empty()) {
+        return Err(FolderError::Unfinished { path: path.to_owned() });
+    }
     let file = path.join(IDENTITY_FILE);
     let text = match read(disk, Path::new(IDENTITY_FILE)) {
         Ok(text) => text,

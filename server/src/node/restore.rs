@@ -1,7 +1,7 @@
 //! Makes a data folder from the entries of a backup (docs/adr/0025-backups.md).
 //!
 //! The log grows under another name, and is renamed when it is whole. A restore that fails removes what it
-//! wrote. One that is killed leaves an identity without a log, and no node starts with that.
+//! wrote. One that is killed leaves that name, and no node starts beside it.
 
 mod fill;
 
@@ -21,15 +21,12 @@ use tokio::sync::oneshot;
 use super::{Environment, open_archive, shard_config};
 use crate::config::ValidConfig;
 use crate::env::{Seeds, Storage};
-use crate::identity::{DataFolder, FolderError};
+use crate::identity::{DataFolder, FolderError, UNFINISHED};
 use crate::keys::at_rest::{self, AtRest, AtRestError};
 use crate::raft::restore::{TakeOver, commit_all, nodes_in};
 use crate::shard::ShardConfig;
 use crate::shard::snapshot::{Filling, SnapshotError};
 pub use fill::{Copied, Filled};
-
-/// Folder of the shards' folders until all their logs are whole.
-const UNFINISHED: &str = "restoring";
 
 /// Part of an installation that is restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

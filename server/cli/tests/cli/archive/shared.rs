@@ -191,7 +191,11 @@ async fn without_the_archive_and_its_index_a_node_checks_conditions_and_reads_re
         let found = try_at(&eu, &read).unwrap_or_else(|error| error);
         assert!(found.contains("old-2"), "{read}: {found}");
     }
-    assert!(at(&eu, "read --stream old-2").contains("old-2"));
+    for order in ["regional", "global"] {
+        assert!(at(&eu, &format!("read --stream old-2 --order {order}")).contains("old-2"));
+    }
+    let error = try_at(&eu, "append user-1 Claimed --data {} --unless type=Noted").unwrap_err();
+    assert!(error.contains("from the archive"), "{error}");
     assert!(!at(&eu, "read --category old --from end").contains("old-2"));
     let claim = "append user-1 Claimed --data {} --tag name:ada --unless tag=name:ada";
     at(&eu, claim);
@@ -229,6 +233,11 @@ async fn generations_of_a_backup_share_parts_and_restore_a_region_without_its_ar
     std::fs::write(archive.join("eu"), "nothing can be read or written below a file").unwrap();
     assert!(try_at(&eu, &restore).unwrap_err().contains("change `archive.to`"));
     std::fs::remove_file(archive.join("eu")).unwrap();
+    let remains = eu.data().join("restoring/shard-0");
+    std::fs::create_dir_all(&remains).unwrap();
+    let served = crate::run(["serve", "--check", "--config", &eu.config()]);
+    assert!(crate::text(&served.stderr).contains("has an unfinished restore"));
+    std::fs::remove_dir_all(eu.data()).unwrap();
     at(&eu, &restore);
     assert!(holds(&archive, "public!") && !holds(&eu.data(), "public!"));
     let uploaded =
