@@ -153,7 +153,8 @@ fn check_node(verdict: &mut Verdict, shown: &Shown, whole: &Shown) {
         if is_lasting(&due) || is_in_doubt {
             verdict.check(found.map(portable) == Some(portable(due)), || {
                 let how = if found.is_some() { "has altered" } else { "lacks" };
-                format!("{node} {how} {} of {}", due.dot, due.stream)
+                let both = found.map(|found| format!(": {found:?} instead of {due:?}"));
+                format!("{node} {how} {} of {}{}", due.dot, due.stream, both.unwrap_or_default())
             });
         } else {
             verdict.reach("a spent record that was purged", found.is_none().into());
