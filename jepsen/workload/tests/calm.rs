@@ -100,6 +100,12 @@ async fn every_kind_of_client_succeeds_and_every_law_holds() {
         sleep(LOOK_EVERY).await;
     }
     controls.iter().for_each(|control| control.surge(false));
+    // Consumers keep no ledger.
+    let client = sites.node_client(0, 0);
+    while client.read_category("handled").limit(1).collect().await.unwrap().is_empty() {
+        assert!(ledger.now() < WITHIN * 4, "the group has settled no event");
+        sleep(LOOK_EVERY).await;
+    }
 
     let healed = ledger.now();
     let served = harvest::served(&*sites, &every, &ledger, healed, WITHIN).await;
