@@ -315,6 +315,8 @@ impl Node {
                 .clone()
                 .run_until_cancelled_owned(coordinator.keep_committing(gateway.clone())),
         );
+        let recording = gateway.clone().record_graves();
+        tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(recording));
         tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(gateway.keep_door()));
         if let Some((at_rest, source)) = at_rest.zip(node.inner.config.disk_key.clone()) {
             tokio::spawn(

@@ -5,6 +5,7 @@
 
 mod adoption;
 mod forks;
+mod graves;
 mod healing;
 mod purged;
 mod regions;

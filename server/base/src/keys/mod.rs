@@ -159,6 +159,8 @@ pub struct Keys {
     /// Notified when the index is to be merged.
     grown: Notify,
     lacking: Arc<Lacking>,
+    /// Subjects that have a grave, but that the log has not forgotten.
+    unrecorded: Mutex<BTreeSet<SubjectHash>>,
 }
 
 impl Keys {
@@ -183,6 +185,7 @@ impl Keys {
             }
         })?;
         disk.sync_dir(Path::new(""))?;
+        let unrecorded = (0..).map_while(|nth| table.reader.forgotten_after(nth)).collect();
         Ok(Self {
             master,
             seeds,
@@ -193,6 +196,7 @@ impl Keys {
             changed: Notify::new(),
             grown: Notify::new(),
             lacking: Arc::default(),
+            unrecorded: Mutex::new(unrecorded),
         })
     }
 
@@ -277,21 +281,34 @@ impl Keys {
 
     /// Yields all keys and graves that this node holds now, in pages for [`take`](Self::take).
     pub fn all_wrapped(self: Arc<Self>) -> impl Iterator<Item = Result<Bytes, KeyError>> {
-        let mut rest = file::HEADER_BYTES..self.table.reader.end();
-        std::iter::from_fn(move || (!rest.is_empty()).then(|| self.wrap_first(&mut rest)))
+        Arc::clone(&self).pages().map(move |page| {
+            let mut out = Vec::new();
+            page?.iter().for_each(|record| record.encode(&self.master, &mut out));
+            Ok(out.into())
+        })
     }
 
-    /// Wraps the first records in a range of the file, and takes them off that range.
-    fn wrap_first(&self, rest: &mut Range<u64>) -> Result<Bytes, KeyError> {
-        let mut out = Vec::new();
+    /// Yields the names of the same keys and graves, in pages.
+    pub fn all_names(self: Arc<Self>) -> impl Iterator<Item = Result<Vec<Name>, KeyError>> {
+        self.pages().map(|page| Ok(page?.into_iter().map(|record| record.name).collect()))
+    }
+
+    fn pages(self: Arc<Self>) -> impl Iterator<Item = Result<Vec<Record>, KeyError>> {
+        let mut rest = file::HEADER_BYTES..self.table.reader.end();
+        std::iter::from_fn(move || (!rest.is_empty()).then(|| self.take_page(&mut rest)))
+    }
+
+    /// Returns the first records in a range of the file, and takes them off that range.
+    fn take_page(&self, rest: &mut Range<u64>) -> Result<Vec<Record>, KeyError> {
+        let mut page = Vec::new();
         let records = self.table.reader.from(rest.start, reader::PASS_BYTES);
         rest.start = rest.end;
         for stored in records.take(self.sizes.cached) {
             let Stored { record, place, .. } = stored?;
-            record.encode(&self.master, &mut out);
+            page.push(record);
             rest.start = place.end;
         }
-        Ok(out.into())
+        Ok(page)
     }
 
     /// Stores the result of [`wrapped`](Self::wrapped) durably.
@@ -329,7 +346,11 @@ impl Keys {
         let places = self.write(file, &records).inspect_err(|_| self.changed.notify_one())?;
         // No look-up may find a grave whose subject is not forgotten.
         for grave in records.iter().filter(|record| record.secret.is_none()) {
-            self.bury(SubjectHash::of(&grave.name.subject));
+            let subject = SubjectHash::of(&grave.name.subject);
+            let mut unrecorded = self.unrecorded.lock();
+            if self.bury(subject) {
+                unrecorded.insert(subject);
+            }
         }
         for (record, place) in records.into_iter().zip(places) {
             let subject = SubjectHash::of(&record.name.subject);
@@ -363,13 +384,27 @@ impl Keys {
     /// [`destroy`](Self::destroy) takes them off the disk.
     pub fn forget<'a>(&self, streams: impl IntoIterator<Item = &'a str>) {
         for subject in streams.into_iter().filter_map(|stream| stream.strip_prefix(STREAM_PREFIX)) {
-            self.bury(SubjectHash::of(subject));
+            let subject = SubjectHash::of(subject);
+            let mut unrecorded = self.unrecorded.lock();
+            self.bury(subject);
+            unrecorded.remove(&subject);
         }
     }
 
-    fn bury(&self, subject: SubjectHash) {
-        self.table.forget(subject);
+    /// Returns true if the subject was not forgotten before.
+    fn bury(&self, subject: SubjectHash) -> bool {
+        let is_new = self.table.forget(subject);
         self.changed.notify_one();
+        is_new
+    }
+
+    /// Returns up to `limit` subjects that have a grave, although the log has not [forgotten](Self::forget) them.
+    ///
+    /// # Errors
+    /// [`KeyError::Unreadable`].
+    pub fn unrecorded(&self, limit: usize) -> Result<BTreeSet<Arc<str>>, KeyError> {
+        let hashes = Vec::from_iter(self.unrecorded.lock().iter().take(limit).copied());
+        hashes.into_iter().filter_map(|hash| self.table.name_of(hash).transpose()).collect()
     }
 
     /// Overwrites the keys of all forgotten subjects on disk.

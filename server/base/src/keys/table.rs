@@ -168,12 +168,17 @@ impl Table {
         Ok(found)
     }
 
-    /// Puts the keys of a subject out of use.
-    pub(super) fn forget(&self, subject: SubjectHash) {
+    /// Returns the name of a subject that has a record.
+    pub(super) fn name_of(&self, subject: SubjectHash) -> Result<Option<Arc<str>>, KeyError> {
+        Ok(self.of_subject(subject)?.pop().map(|found| found.record.name.subject))
+    }
+
+    /// Puts the keys of a subject out of use. Returns false if it was forgotten before.
+    pub(super) fn forget(&self, subject: SubjectHash) -> bool {
         // A second caller returns only after the first one has counted the erasures.
         let mut doomed = self.doomed.lock();
         if !self.reader.forget(subject) {
-            return;
+            return false;
         }
         doomed.insert(subject);
         self.cache.write().retain(|_, cached| cached.subject != subject);
@@ -181,6 +186,7 @@ impl Table {
         for number in self.numbers(&pairs_of(subject), usize::MAX).unwrap_or_default() {
             *self.erasures.lock().entry(upper(number) as u16).or_default() += 1;
         }
+        true
     }
 
     /// Returns the subjects that may have keys to overwrite, and these keys.

@@ -107,6 +107,25 @@ fn all_keys_and_graves_reach_a_new_node_in_pages() {
 }
 
 #[test]
+fn a_grave_is_unrecorded_until_the_log_forgets_its_subject() {
+    let disk = MemoryDisk::new(1);
+    let [giver, taker] = [&MemoryDisk::new(2), &disk].map(|disk| open(disk, MASTER).unwrap());
+    let bundles = ["ada", "bob", "eve"].map(|it| append(&giver, it, "user-1").unwrap());
+    ["ada", "bob"].iter().for_each(|it| forget(&giver, it).unwrap());
+    forget(&taker, "bob").unwrap();
+    bundles.iter().for_each(|bundle| taker.take(&wrapped(&giver, bundle)).unwrap());
+    assert_eq!(taker.unrecorded(9).unwrap(), ["ada".into()].into());
+    assert!(giver.unrecorded(9).unwrap().is_empty());
+
+    drop(taker);
+    let taker = open(&disk, MASTER).unwrap();
+    forget(&taker, "bob").unwrap();
+    assert_eq!(taker.unrecorded(9).unwrap(), ["ada".into()].into());
+    forget(&taker, "ada").unwrap();
+    assert!(taker.unrecorded(9).unwrap().is_empty());
+}
+
+#[test]
 fn through_crashes_and_full_disks_stored_keys_stay_and_destroyed_ones_never_return() {
     for seed in 0..60 {
         let mut rng = SmallRng::seed_from_u64(seed);

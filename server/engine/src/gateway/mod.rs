@@ -37,6 +37,7 @@ pub mod cursors;
 mod failure;
 mod first_release;
 pub mod forward;
+mod graves;
 mod groups;
 mod hand_over;
 mod health;
