@@ -21,6 +21,8 @@ const OBJECT_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Most downloads that are begun and not read yet.
 const EXPECTED_MAX: usize = 5;
+/// Number of objects that are written or removed at a time.
+const CONCURRENCY: usize = 8;
 
 /// A download that was begun for a later read.
 #[derive(Debug)]
@@ -164,6 +166,9 @@ impl Archive for RealArchive {
     fn replace(&self, name: &str, bytes: Bytes) -> io::Result<()> {
         let bytes = readable(name, bytes, OBJECT_BYTES_MAX).map_err(io::Error::other)?;
         self.call(name, |place, name| async move { place.put(&name, bytes).await })
+    }
+    fn concurrency(&self) -> usize {
+        CONCURRENCY
     }
 }
 

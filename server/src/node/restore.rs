@@ -211,8 +211,7 @@ impl Restore {
             let life =
                 Origin { region: self.config.region.clone(), incarnation, shard: self.shard };
             self.claim.lives.push(life.clone());
-            let [high, low] = [(); 2].map(|()| u128::from(self.seeds.next_u64()));
-            filling.upload_parts(life, high << 64 | low);
+            filling.upload_parts(life, self.seeds.next_u128());
         }
         Ok(filling)
     }

@@ -19,7 +19,9 @@ pub(crate) mod pointer;
 use std::fmt::Debug;
 use std::io;
 use std::ops::Range;
+use std::panic::resume_unwind;
 use std::sync::Arc;
+use std::thread;
 
 use bytes::Bytes;
 pub use marker::was_used;
@@ -50,6 +52,27 @@ pub trait Archive: Debug + Send + Sync + 'static {
     fn create(&self, name: &str, bytes: Bytes) -> io::Result<()>;
     /// Writes an object, also if it exists.
     fn replace(&self, name: &str, bytes: Bytes) -> io::Result<()>;
+    /// Returns the number of calls that one job should make at a time, each on a thread of its own.
+    fn concurrency(&self) -> usize {
+        1
+    }
+}
+
+/// Makes a call for each item, as many at a time as the store asks for.
+pub(crate) fn for_each<T: Sync>(
+    store: &dyn Archive,
+    items: &[T],
+    call: impl Fn(&T) -> io::Result<()> + Sync,
+) -> io::Result<()> {
+    let run = |share: &[T]| share.iter().try_for_each(&call);
+    let mut shares = items.chunks(items.len().div_ceil(store.concurrency()).max(1));
+    let own = shares.next().unwrap_or_default();
+    thread::scope(|scope| {
+        let spawn = |share| thread::Builder::new().spawn_scoped(scope, move || run(share));
+        let others = shares.map(spawn).collect::<io::Result<Vec<_>>>()?;
+        run(own)?;
+        others.into_iter().try_for_each(|it| it.join().unwrap_or_else(|why| resume_unwind(why)))
+    })
 }
 
 /// Settings of a log's archive.

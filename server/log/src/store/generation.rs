@@ -206,7 +206,7 @@ impl SnapshotWriter {
     /// `stamp` is the last stamp of the applied state there.
     ///
     /// # Errors
-    /// [`StoreError::Discontinuous`] if no log can have that entry; others if the disk fails.
+    /// [`StoreError::Discontinuous`] if no log can have that entry; [`StoreError::NoArchive`]; others if the disk fails.
     pub fn finish_install(
         mut self,
         last: RecordId,
@@ -218,6 +218,9 @@ impl SnapshotWriter {
         let manifest = manifest.filter(|it| last.index < KEPT / 2 && *it.end() == self.frontier);
         let manifest = manifest.filter(|_| !self.sharing.lacks_index());
         let manifest = self.described(manifest.ok_or(self.discontinuous())?);
+        if manifest.archived.is_some() && !self.draft.store.can_read_archive() {
+            return Err(StoreError::NoArchive);
+        }
         let mut frontier = self.frontier.clone();
         frontier.stamp = frontier.stamp.max(stamp);
         let prepared = self.finish(last, frontier, manifest, base)?;

@@ -57,16 +57,23 @@ fn read_range(reader: &mut Reader) -> Result<Range<u64>, DecodeError> {
     Ok(reader.varint("start of a summary")?..reader.varint("end of a summary")?)
 }
 
+/// Returns a description of parts that have no summaries.
+pub(super) fn describe(head: &Archived, purged: &Context, parts: &[Part]) -> Vec<u8> {
+    let mut out = Vec::new();
+    head.encode(&mut out);
+    purged.encode(&mut out);
+    encode_parts(parts, &mut out);
+    out
+}
+
 impl Store {
     /// Returns the description of the parts in the archive, for [`SnapshotWriter::leave_in_archive`] on another node of
     /// the region, and their summaries.
     pub fn describe_archived(&self) -> Option<(Bytes, Summaries)> {
         let parts = self.parts();
         let manifest = parts.manifest()?;
-        let mut out = Vec::new();
-        manifest.archived.as_ref()?.encode(&mut out);
-        parts.snapshot()?.purged.encode(&mut out);
-        encode_parts(manifest.archived_parts(), &mut out);
+        let (head, purged) = (manifest.archived.as_ref()?, &parts.snapshot()?.purged);
+        let mut out = describe(head, purged, manifest.archived_parts());
         let summaries = parts.kept()?.index.all_summaries();
         summaries.iter().for_each(|summary| put_range(&summary.entries(), &mut out));
         Some((out.into(), Summaries { left: summaries.into(), offset: 0 }))
@@ -85,7 +92,7 @@ impl Store {
 
 impl SnapshotWriter {
     /// Takes the description from [`Store::describe_archived`]. The first command must follow these parts. Before the end,
-    /// call [`download_index`](Self::download_index) until it returns false.
+    /// call [`download_index`](Self::download_index) until it returns false, or else [`defer_index`](Self::defer_index).
     ///
     /// # Errors
     /// The description cannot be decoded, or comes too late.
@@ -99,8 +106,7 @@ impl SnapshotWriter {
             summarized.push(read_range(&mut reader)?);
         }
         let position = self.frontier.next_position;
-        let fits = position == 0 && self.draft.store.can_read_archive();
-        let last = parts.last().filter(|_| fits && parts.iter().all(Part::is_archived));
+        let last = parts.last().filter(|_| position == 0 && parts.iter().all(Part::is_archived));
         let what = "start of archived parts";
         self.frontier =
             Frontier::clone(&last.ok_or(DecodeError::Invalid { what, value: position })?.end);
@@ -110,6 +116,13 @@ impl SnapshotWriter {
         self.written = parts;
         self.sharing = Sharing::Follow { head, left, is_same_series: false, has_purged: true };
         Ok(())
+    }
+
+    /// Leaves the downloads of index files to [`Store::tend_index`]. Until then, more look-ups need the archive.
+    pub fn defer_index(&mut self) {
+        if let Sharing::Follow { left, .. } = &mut self.sharing {
+            left.clear();
+        }
     }
 
     /// Stores the next piece of the [`Summaries`].

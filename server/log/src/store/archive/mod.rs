@@ -5,11 +5,11 @@
 //! [removes](sweep) the objects that no node reads any more.
 
 mod copy;
+mod first;
 mod index;
 mod join;
 mod offload;
 mod published;
-mod restore;
 mod sweep;
 #[cfg(test)]
 pub(super) mod tests;
@@ -27,13 +27,14 @@ use super::{Store, StoreError};
 use crate::archive::ManifestId;
 use crate::archive::cache::Cached;
 use crate::archive::marker::Marker;
+use crate::archive::part::PartObject;
 
 pub use copy::commands_in_copy;
+pub use first::FirstParts;
 pub use join::Summaries;
 pub(super) use offload::Sharing;
 pub use offload::{Obstacle, Offload};
 pub use published::Published;
-pub use restore::FirstParts;
 pub use sweep::Reader;
 
 /// Reason why the archive was not changed or followed. The store is as it was, and the next round tries again.
@@ -122,6 +123,8 @@ pub struct Archiver {
     known: Option<Arc<Published>>,
     /// Objects that were uploaded, and that no manifest can name.
     unpublished: Vec<String>,
+    /// Objects that are uploaded together with the next ones.
+    waiting: Vec<(Arc<PartObject>, Bytes)>,
     swept: sweep::Progress,
     /// Entry from which the next objects are looked for.
     patrolled: u64,
@@ -135,6 +138,7 @@ impl Store {
             archive: Arc::clone(self.shared.live.log.archive()?),
             known: None,
             unpublished: Vec::new(),
+            waiting: Vec::new(),
             swept: sweep::Progress::default(),
             patrolled: 0,
         })

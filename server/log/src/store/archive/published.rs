@@ -150,6 +150,12 @@ impl Published {
 }
 
 impl Store {
+    /// Returns the id of the last entry that is applied.
+    pub(super) fn last_applied(&self) -> Result<RecordId, StoreError> {
+        let entry = self.index().end_entry().saturating_sub(1);
+        self.id_of(entry)?.ok_or(StoreError::NoCommand { entry })
+    }
+
     /// Returns the id of an applied entry, unless the snapshot has replaced a later one too.
     pub(super) fn id_of(&self, entry: u64) -> Result<Option<RecordId>, StoreError> {
         let parts = self.parts();

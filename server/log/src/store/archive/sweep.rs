@@ -12,8 +12,8 @@ use bytes::Bytes;
 
 use super::published::{Published, Replaced};
 use super::{ArchiveError, Archiver};
-use crate::archive::ManifestId;
 use crate::archive::part::{GROUP, PartObject};
+use crate::archive::{ManifestId, for_each};
 
 /// Most objects that one step removes.
 const STEP_OBJECTS: usize = if cfg!(test) { 3 } else { 256 };
@@ -119,7 +119,7 @@ impl Archiver {
         if !objects.is_empty() && store.has(&object)? && !planted::is(Bug::ForkIgnored) {
             return Err(ArchiveError::Forked { object });
         }
-        Ok(objects.iter().try_for_each(|name| store.remove(name))?)
+        Ok(for_each(&**store, objects, |name| store.remove(name))?)
     }
 
     fn due<'a>(&self, newest: &'a Published, before_ms: u64) -> std::vec::IntoIter<&'a Replaced> {

@@ -12,11 +12,15 @@ use bytes::Bytes;
 use super::copy::read_records;
 use super::published::{Published, Replaced};
 use super::{ArchiveError, Archiver, Found, Sharing, Urgency};
+use crate::archive::for_each;
 use crate::archive::part::PartObject;
 use crate::disk::{Disk, OpenMode};
 use crate::store::manifest::{Archived, Part};
 use crate::store::snapshot::failed;
 use crate::store::{SnapshotWriter, StoreError};
+
+/// Size at which the objects that wait in memory are uploaded, however few they are.
+const WAITING_BYTES_MAX: usize = 32 << 20;
 
 impl Archiver {
     /// Begins the parts for the next manifest. `random` makes their names unique.
@@ -24,6 +28,7 @@ impl Archiver {
     /// # Errors
     /// [`ArchiveError`], as for all steps.
     pub fn begin(&mut self, random: u128) -> Result<SnapshotWriter, ArchiveError> {
+        self.waiting.clear();
         while let Some(object) = self.unpublished.last() {
             self.archive.store.remove(object)?;
             self.unpublished.pop();
@@ -33,13 +38,14 @@ impl Archiver {
         Ok(writer)
     }
 
-    /// Moves the finished parts of a writer from the disk to the archive, and reads them back.
+    /// Takes the finished parts of a writer off the disk. Uploads them and reads them back, once enough have come together.
+    /// It may be repeated if the archive has failed.
     pub fn upload(
         &mut self,
         found: &Found,
         writer: &mut SnapshotWriter,
     ) -> Result<(), ArchiveError> {
-        let shared = &self.store.shared;
+        let shared = Arc::clone(&self.store.shared);
         let uploaded = writer.written.partition_point(Part::is_archived);
         for part in &mut writer.written[uploaded..] {
             let id = writer.sharing.id_at(part.positions().start).expect("the archiver began it");
@@ -52,13 +58,29 @@ impl Archiver {
             let content = Bytes::from(content);
             // The disk may have damaged it, and it is about to become the only copy.
             read_records(id, part.entries(), content.slice(..part.bytes as usize), |_| Ok(()))?;
-            let object = PartObject::of(found.next.clone(), id, &content);
+            let object = Arc::new(PartObject::of(found.next.clone(), id, &content));
             self.unpublished.push(object.name());
-            self.archive.store.create(&object.name(), content)?;
-            object.check(&*self.archive.store)?;
-            part.object = Some(Arc::new(object));
+            self.waiting.push((Arc::clone(&object), content));
+            part.object = Some(object);
             files.iter().try_for_each(|file| shared.disk.remove(file)).map_err(failed)?;
+            self.send_if_due()?;
         }
+        Ok(self.send_if_due()?)
+    }
+
+    fn send_if_due(&mut self) -> io::Result<()> {
+        let bytes: usize = self.waiting.iter().map(|(_, content)| content.len()).sum();
+        let is_full = self.waiting.len() >= self.archive.store.concurrency();
+        if is_full || bytes >= WAITING_BYTES_MAX { self.send() } else { Ok(()) }
+    }
+
+    fn send(&mut self) -> io::Result<()> {
+        let store = &*self.archive.store;
+        for_each(store, &self.waiting, |(object, content)| {
+            store.create(&object.name(), content.clone())?;
+            object.check(store)
+        })?;
+        self.waiting.clear();
         Ok(())
     }
 
@@ -79,16 +101,17 @@ impl Archiver {
         self.create(&published, &writer.written)
     }
 
-    /// Creates a manifest whose `new` parts are uploaded.
+    /// Creates a manifest whose `new` parts have passed [`upload`](Self::upload).
     pub(super) fn create(
         &mut self,
         published: &Published,
         new: &[Part],
     ) -> Result<(), ArchiveError> {
+        self.send()?;
         // The archive may have been unmounted for a moment, while one of the objects was written.
-        for object in new.iter().filter_map(|part| part.object.as_ref()) {
-            object.look_for(&*self.archive.store)?;
-        }
+        let store = &*self.archive.store;
+        let objects = Vec::from_iter(new.iter().filter_map(|part| part.object.as_ref()));
+        for_each(store, &objects, |object| object.look_for(store))?;
         self.check(&published.id().life)?;
         // A write that fails may still have taken effect.
         self.unpublished.clear();
@@ -124,7 +147,7 @@ impl Archiver {
         let mut purged = store.purged();
         purged.merge(&writer.purged);
         let frontier = store.frontier();
-        let entry = store.index().end_entry().saturating_sub(1);
+        let last = store.last_applied()?;
         let number = found.next.number;
         // Only a store that follows the manifest before knows that no event comes back.
         let before = found.newest.as_deref();
@@ -136,7 +159,7 @@ impl Archiver {
                 series: followed.map_or(number, |it| it.head.series),
                 purged_in: followed.filter(|_| !has_purged).map_or(number, |it| it.head.purged_in),
             },
-            last: store.id_of(entry)?.ok_or(StoreError::NoCommand { entry })?,
+            last,
             frontier,
             horizon: Context::new(),
             purged,

@@ -312,8 +312,7 @@ impl Purging {
             return Ok(false);
         };
         let horizon = thinning.as_ref().map(|thinning| thinning.horizon.clone());
-        let seeds = &self.machine.parts.seeds;
-        let random = u128::from(seeds.next_u64()) << 64 | u128::from(seeds.next_u64());
+        let random = self.machine.parts.seeds.next_u128();
         let writer = self.ask(archive, move |archiver| archiver.begin(random)).await?;
         let store = self.machine.state.store();
         let mut copying =
