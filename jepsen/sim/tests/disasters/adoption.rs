@@ -1,5 +1,6 @@
 //! One region among three lacks events that the others have purged.
 
+mod archive;
 mod payloads;
 
 use anabranch_core::ShardId;
@@ -16,12 +17,17 @@ use super::*;
 impl Trial {
     /// Starts three regions that all purge. Returns copies of the disks of the first one.
     pub(super) fn purging(seed: u64) -> (Self, Vec<MemoryDisk>) {
+        Self::purging_with(seed, false)
+    }
+
+    fn purging_with(seed: u64, archives: bool) -> (Self, Vec<MemoryDisk>) {
         let mut trial = Self::start_with(seed, 3, |shape| Shape {
             nodes: vec![3, 1, 1],
             reference: Some(3),
             shards: None,
             forgets: true,
             is_cramped: true,
+            archives,
             ..shape
         });
         trial.append_some(trial.nodes[0]);
@@ -43,7 +49,7 @@ impl Trial {
         }
     }
 
-    fn append_event(&mut self, at: NodeAt, event: NewEvent) {
+    pub(super) fn append_event(&mut self, at: NodeAt, event: NewEvent) {
         let address = self.address(at);
         let request = AppendRequest { events: vec![event], ..Default::default() };
         self.call(async move { Some(connect(&address).append(request).await.unwrap()) }).unwrap();

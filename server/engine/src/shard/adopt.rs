@@ -10,8 +10,10 @@
 //! restarts applies all chunks again.
 //!
 //! The giver withholds resident payloads that the taker may not hold. The leader adds those that the giver lacks ([`parts`]).
+//! A leader with an [`archive`] writes the old events there, and proposes only the names of their parts.
 
 mod apply;
+mod archive;
 mod fetch;
 mod give;
 mod need;

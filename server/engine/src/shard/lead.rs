@@ -53,6 +53,7 @@ use super::append::{AppendError, weight};
 use super::fitness::{Fitness, WORD, Watch};
 use super::forks::watch_forks;
 use super::inlet::{Inlet, InletSink};
+use super::machine::Checkpointer;
 use super::recall::Recall;
 use super::room::lack_for;
 use super::state::ShardState;
@@ -127,6 +128,7 @@ pub(super) struct Lead {
     pub(super) is_guest: bool,
     pub(super) shards: u16,
     pub(super) state: Arc<ShardState>,
+    pub(super) machine: Arc<Checkpointer>,
     pub(super) raft: RaftGroup,
     /// Log of this node. It tells if there is room on the disk.
     pub(super) log: Log,

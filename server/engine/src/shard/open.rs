@@ -283,6 +283,7 @@ impl Shard {
             is_guest: config.is_guest,
             shards: config.shards,
             state: Arc::clone(&state),
+            machine: Arc::clone(&machine),
             raft: raft.clone(),
             log: log.clone(),
             inlet: Arc::clone(&inlet),

@@ -18,6 +18,7 @@ use anabranch_core::DecodeError;
 use anabranch_log::LogError;
 use anabranch_log::store::{ArchiveError, StoreError};
 
+pub(super) use archived::Archived;
 pub use chunk::{Chunk, commands_in};
 pub(super) use filling::refetch;
 pub use filling::{Filled, Filling};

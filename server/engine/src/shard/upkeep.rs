@@ -1,7 +1,7 @@
 //! Upkeep of this node's log, in rounds: the index, compaction, purging and the archive, and compression.
 
 mod compression;
-mod fellows;
+pub(super) mod fellows;
 mod purge;
 
 use std::cell::Cell;

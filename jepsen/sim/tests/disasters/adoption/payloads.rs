@@ -37,7 +37,7 @@ fn count(shard: &Shard, category: &str) -> (usize, usize) {
 #[test]
 fn a_holder_keeps_its_payloads_and_gets_those_that_the_giver_lacks() {
     for_seeds(40..42, |seed| {
-        let (mut trial, _) = Trial::purging(seed);
+        let (mut trial, _) = Trial::purging_with(seed, seed % 2 == 1);
         let nodes = trial.nodes.clone();
         for (category, holders) in RULES {
             let rule = Rule { category: category.into(), holders: holders.parse().ok() }.event();

@@ -18,6 +18,7 @@ use super::parts::Parts;
 use super::wire::{Asker, Offer, Page, Question};
 use crate::shard::ShardState;
 use crate::shard::inlet::Inlet;
+use crate::shard::machine::Checkpointer;
 
 /// Longest wait for one page.
 const PAGE_WITHIN: Duration = Duration::from_secs(30);
@@ -33,6 +34,7 @@ const CHUNK_BYTES_MAX: usize = 24 * 1024 * 1024;
 pub(in crate::shard) struct Taker {
     pub(in crate::shard) term: u64,
     pub(in crate::shard) state: Arc<ShardState>,
+    pub(in crate::shard) machine: Arc<Checkpointer>,
     pub(in crate::shard) raft: RaftGroup,
     pub(in crate::shard) log: Log,
     pub(in crate::shard) inlet: Arc<Inlet>,
@@ -61,7 +63,7 @@ impl Taker {
         };
         let mut hash = blake3::Hasher::new();
         let mut unread = BytesMut::new();
-        let mut parts = Parts::new(self, from);
+        let mut parts = Parts::new(self, from, incarnation);
         let mut number = 0;
         let mut page = ask_page(number).await?;
         let signature = loop {
@@ -96,7 +98,7 @@ impl Taker {
             key.is_none_or(|key| key.has_signed(hash.as_bytes(), &signature, &*self.scheme)),
             "its signature is wrong"
         );
-        parts.end(incarnation).await
+        parts.end().await
     }
 
     /// Asks until the question gets through, so that a transfer outlasts the end of a session.

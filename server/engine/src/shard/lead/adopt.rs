@@ -15,6 +15,7 @@ impl Lead {
         Taker {
             term,
             state: Arc::clone(&self.state),
+            machine: Arc::clone(&self.machine),
             raft: self.raft.clone(),
             log: self.log.clone(),
             inlet: Arc::clone(&self.inlet),

@@ -1,14 +1,17 @@
-//! The content of [`Chunk::Archived`](super::Chunk::Archived), which stands for the events in the archive.
+//! The content of [`Chunk::Archived`], which stands for the events in the archive.
+
+use std::collections::VecDeque;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_log::store::{Compactor, Summaries};
 use bytes::Bytes;
 
+use super::chunk::{Chunk, in_pieces};
 use crate::shard::machine::Checkpointer;
 use crate::shard::payloads::Missing;
 use crate::shard::upkeep::saved_compactor;
 
-pub(super) struct Archived {
+pub(in crate::shard) struct Archived {
     /// Description of the parts.
     pub parts: Bytes,
     /// Encoded names of the keys that events need, and that the giver lacks.
@@ -33,7 +36,11 @@ impl Archived {
         Some((archived, summaries))
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    pub(in crate::shard) fn into_chunks(self) -> VecDeque<Chunk> {
+        in_pieces(self.encode(), Chunk::Archived)
+    }
+
+    fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         out.put_slice_with_len(&self.parts);
         out.put_slice_with_len(&self.lacking);

@@ -4,10 +4,11 @@
 //! stream   Begin, State.., Heads.., Commands.., End
 //!          Begin, State.., Part.., Heads.., Commands.., End                a scheduled backup, beside an archive
 //!          Begin, State.., Heads.., Archived, Summary.., Commands.., Views.., End   a node that has the archive
+//!          Begin, State.., Heads.., Archived, Commands.., End              entries of a new region with an archive
 //! chunk    version (1), number from 0 (varint), kind (1), content, BLAKE3 of all before (first 16)
 //! ```
 //!
-//! A `Part` has the number 0, and does not count. So it is the same in each stream. In the two streams beside an archive,
+//! A `Part` has the number 0, and does not count. So it is the same in each stream. In the second and the third stream,
 //! the other chunks are compressed: their content is a frame of zstd, and their kind has the highest bit set.
 
 use std::collections::VecDeque;

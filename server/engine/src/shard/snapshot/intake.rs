@@ -113,6 +113,7 @@ impl Intake {
             }
         }
         let is_from_node = self.sender == Sender::Node;
+        let may_name_parts = self.sender != Sender::Backup;
         self.stage = match (stage, chunk) {
             (Stage::Begin, Chunk::Begin { state_bytes }) => {
                 Stage::State { held: Vec::new(), total: state_bytes }
@@ -125,13 +126,17 @@ impl Intake {
                 heads.iter().try_for_each(|(name, head)| arrival.push_head(name, head))?;
                 Stage::Content(arrival, writer)
             }
-            (stage @ Stage::Content(..), Chunk::Piece(piece)) if is_from_node => {
+            (stage @ Stage::Content(..), Chunk::Piece(piece)) if may_name_parts => {
                 self.pieces.extend_from_slice(&piece);
                 stage
             }
-            (Stage::Content(arrival, mut writer), Chunk::Archived(last)) if is_from_node => {
+            (Stage::Content(arrival, mut writer), Chunk::Archived(last)) if may_name_parts => {
                 let archived = Archived::decode(self.after_pieces(&last))?;
                 writer.leave_in_archive(archived.parts.clone())?;
+                if self.sender == Sender::Region {
+                    // These chunks are entries, and apply must not wait for the archive.
+                    writer.defer_index();
+                }
                 self.archived = Some(archived);
                 Stage::Content(arrival, writer)
             }

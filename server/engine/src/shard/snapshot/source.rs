@@ -137,7 +137,7 @@ impl Source {
             number: Some(0),
             state: base.encode(),
             heads: Some((listing, Select::within(""))),
-            ready: names.map(|it| in_pieces(it.encode(), Chunk::Archived)).unwrap_or_default(),
+            ready: names.map(Archived::into_chunks).unwrap_or_default(),
             parts,
             commands: Some(commands),
             edit: Box::new(Some),

@@ -18,7 +18,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 /// Decision about a place that lacks the region's marker.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum IfEmpty {
+pub(in crate::shard) enum IfEmpty {
     /// This node begins the region's archive there.
     Begin,
     /// The leader of the first shard begins it. Two nodes could begin it in two places.
@@ -28,13 +28,13 @@ pub(super) enum IfEmpty {
 }
 
 /// The other nodes of a shard.
-pub(super) struct Fellows<'a> {
+pub(in crate::shard) struct Fellows<'a> {
     pub raft: &'a RaftGroup,
     pub parts: &'a ShardParts,
 }
 
 impl Fellows<'_> {
-    pub(super) async fn decide(&self) -> IfEmpty {
+    pub(in crate::shard) async fn decide(&self) -> IfEmpty {
         let own = self.raft.identity().node().0;
         for (id, node) in self.raft.status().voters {
             if id != own && self.ask(&node.raft_address).await.is_none_or(|it| it.has_archive) {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use anabranch_core::{Context, Origin, Seq};
+use anabranch_core::{Context, Origin, Seq, Stamp};
 
 use crate::disk::OpenMode;
 use crate::index::{Home, Remote};
@@ -47,6 +47,17 @@ impl Store {
         self.of_kept(|kept| {
             let next = kept.snapshot.archived_parts().last().map(|last| last.end.head(origin).next);
             next.map_or(Seq(0), |next| Seq(next.0.saturating_sub(1)))
+        })
+    }
+
+    /// Returns the greatest stamp among the events `held`, which must include all those in the archive.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn newest_stamp(&self, held: &Context) -> Result<Stamp, StoreError> {
+        held.iter().try_fold(Stamp::ZERO, |newest, (origin, seq)| {
+            let places = self.reading(|parts| parts.bundles_of(origin, seq, 1))?;
+            Ok(places.first().map_or(newest, |place| newest.max(place.stamp)))
         })
     }
 

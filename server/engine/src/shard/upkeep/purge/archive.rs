@@ -108,6 +108,7 @@ impl Purging {
         if !state.region(|region| region.format().allows(Feature::PARTS)) {
             let is_due = self
                 .due_segments(archive)
+                .await?
                 .iter()
                 .any(|end| !self.machine.log.is_archived(end.entry - 1));
             return if is_due { Err(ArchiveError::Unfinalized.into()) } else { Ok(false) };
@@ -243,9 +244,12 @@ impl Purging {
         Ok(standing())
     }
 
-    /// Returns the first entry that the scheduled backup needs.
+    /// Returns the first entry that the scheduled backup needs. A log has no backup until it is admitted.
     fn backup_needs(&self) -> u64 {
-        if self.machine.config.has_backup {
+        let is_admitted = self.machine.state.region(|region| {
+            region.origin().is_some_and(|own| region.membership().is_present(own))
+        });
+        if self.machine.config.has_backup && is_admitted {
             self.machine.state.backup().first_needed
         } else {
             u64::MAX
@@ -269,7 +273,7 @@ impl Purging {
     }
 
     /// Returns the ends of the segments that may move. The newest full one stays, so that each node has an end behind them.
-    fn due_segments(&self, archive: &Archive) -> Vec<Boundary> {
+    async fn due_segments(&mut self, archive: &Archive) -> Result<Vec<Boundary>, Skipped> {
         let followers = self.raft.status().followers;
         let wanted = followers.values().map(|follower| follower.matched + 1).min();
         let first_needed =
@@ -277,8 +281,19 @@ impl Purging {
         let before_ms = self.old_before_ms(archive);
         let mut ends = self.machine.state.store().boundaries();
         ends.pop();
-        ends.retain(|end| end.entry <= first_needed && is_before(end.frontier.stamp, before_ms));
-        ends
+        ends.retain(|end| end.entry <= first_needed);
+        self.work(move |machine| {
+            // A region that catches up writes old events into new entries.
+            let has_old_events = |end: &Boundary| {
+                let newest = machine.state.store().newest_stamp(&end.frontier.held());
+                newest.is_ok_and(|stamp| is_before(stamp, before_ms))
+            };
+            let is_old =
+                |end: &Boundary| is_before(end.frontier.stamp, before_ms) || has_old_events(end);
+            ends.truncate(ends.partition_point(is_old));
+            Ok(ends)
+        })
+        .await
     }
 
     /// Removes objects. Returns true if more can go at once.
@@ -357,7 +372,7 @@ impl Purging {
     ) -> Result<Option<(Plan, Option<Thinning>)>, Skipped> {
         let state = Arc::clone(&self.machine.state);
         let parts = state.store().kept_parts();
-        let ends = self.due_segments(archive);
+        let ends = self.due_segments(archive).await?;
         let ripe_ms = self.ripe_before_ms();
         let mut ripe =
             Vec::from_iter(parts.iter().filter(|part| is_before(part.stamp(), ripe_ms)).cloned());

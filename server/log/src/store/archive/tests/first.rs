@@ -98,6 +98,23 @@ fn a_node_takes_the_first_parts_by_their_names_while_the_archive_is_down() {
 }
 
 #[test]
+fn the_age_of_a_segment_is_that_of_its_events_and_needs_no_archive() {
+    let history = history();
+    let archive = Arc::default();
+    let mut node = Node::new(&archive, &history, 5_000);
+    let commands = commands_of(&node);
+    node.publish(0..0, 3);
+    archive.set_down(true);
+    let ends = node.store.boundaries();
+    assert!(ends.len() > 2);
+    for end in ends {
+        let before = commands.iter().filter(|it| it.position() < Some(end.frontier.next_position));
+        let newest = before.flat_map(Command::bundles).map(|it| it.bundle.stamp()).max();
+        assert_eq!(node.store.newest_stamp(&end.frontier.held()).ok(), newest);
+    }
+}
+
+#[test]
 fn discarded_first_parts_leave_no_object() {
     let giver = Node::new(&Arc::default(), &history(), 5_000);
     let archive = Arc::default();
