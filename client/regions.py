@@ -5,11 +5,14 @@ import os
 import shutil
 import subprocess
 import time
+import tomllib
 from pathlib import Path
 
 BINARY = os.environ.get("ANABRANCH", str(Path(__file__).resolve().parents[1] / "target/release/anabranch"))
 # Longest wait for a quick result on a busy machine, in seconds.
 SOON = 90
+# With this variable, all nodes move their history into an archive as early as they can.
+IS_TIERED = "ANABRANCH_TEST_TIERED" in os.environ
 THREE_REGIONS = {"eu": 3, "us": 1, "asia": 1}
 
 
@@ -92,6 +95,17 @@ class Regions:
         """Returns the lines that only the files of this region have."""
         return ""
 
+    def tiering(self, region: str) -> str:
+        """Returns the lines for `IS_TIERED`. A region keeps the settings of its own log."""
+        if not IS_TIERED:
+            return ""
+        archive = self.folder.resolve() / "archive"
+        archive.mkdir(exist_ok=True)
+        lines = f'archive = {{to = "{archive}", after = "0s"}}'
+        if "log" not in tomllib.loads(f"{self.settings}\n{self.settings_of(region)}"):
+            lines += '\nlog = {segment-size = "64KiB", compact-every = "500ms"}'
+        return lines
+
     def config(self, region: str, node: int) -> str:
         member = '{{id = {}, api = "{}", raft = "{}", gossip = "{}"}}'
         used = self.used_ids.get(region, 0)
@@ -114,6 +128,7 @@ class Regions:
             tls.key = "{self.certs}/{region}-key.pem"
             {extra}
             {self.tuning}
+            {self.tiering(region)}
             {self.settings}
             {self.settings_of(region)}
         """
