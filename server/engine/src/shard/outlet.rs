@@ -1,11 +1,11 @@
 //! Serves other regions: the committed bundles, and what this region says about itself. Signs its own words.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use anabranch_base::env::Clock;
 use anabranch_core::atlas::members::Status;
-use anabranch_core::signing::{Scheme, SignedHead, Signer};
+use anabranch_core::signing::{Scheme, Signature, SignedHead, Signer};
 use anabranch_core::{Bundle, Chain, Digest, Format, Origin, RegionName, Seq};
 use anabranch_gossip::{ClockTrust, PeerRegion, Source, SourceError};
 use anabranch_raft::RaftGroup;
@@ -16,6 +16,9 @@ use super::clock_guard::Reading;
 use super::inlet::Inlet;
 use super::state::ShardState;
 
+/// Number of bundles whose signatures are kept for the next region that pulls them.
+const SIGNATURES_KEPT: usize = 64;
+
 /// Applied state, as gossip sees it. Every node serves it, leader or follower.
 pub(super) struct Outlet {
     state: Arc<ShardState>,
@@ -24,10 +27,12 @@ pub(super) struct Outlet {
     scheme: Arc<dyn Scheme>,
     raft: RaftGroup,
     changed: watch::Receiver<u64>,
-    /// Signers for the lives of this log. No other lock is taken while one of these two is held.
+    /// Signers for the lives of this log. No other lock is taken while one of these three is held.
     signers: Mutex<BTreeMap<Origin, Arc<Signer>>>,
     /// Digest that was signed last. Heartbeats and all sessions send the same one.
     signed: Mutex<Option<Digest>>,
+    /// Signatures of the bundles that were sent last, oldest first.
+    signatures: Mutex<VecDeque<Arc<Signature>>>,
 }
 
 impl Outlet {
@@ -58,6 +63,7 @@ impl Outlet {
             changed,
             signers: Mutex::default(),
             signed: Mutex::default(),
+            signatures: Mutex::default(),
         }
     }
 
@@ -69,6 +75,20 @@ impl Outlet {
         let signer = Arc::new(self.state.region(|region| region.signer(&*self.scheme, origin))?);
         self.signers.lock().insert(origin.clone(), Arc::clone(&signer));
         Some(signer)
+    }
+
+    /// Signs a bundle once for all regions. The hash of its content covers all else that is signed.
+    fn sign_bundle(&self, signer: &Signer, bundle: Bundle) -> Bundle {
+        let mut kept = self.signatures.lock();
+        if let Some(signature) = kept.iter().rfind(|it| it.content == bundle.content()) {
+            return bundle.with_signature(Some(Arc::clone(signature)));
+        }
+        let signed = signer.bundle(bundle);
+        if kept.len() == SIGNATURES_KEPT {
+            kept.pop_front();
+        }
+        kept.extend(signed.signed_head().map(|head| head.signature));
+        signed
     }
 
     fn sign(&self, digest: Digest, chain: Chain) -> Digest {
@@ -124,7 +144,7 @@ impl Source for Outlet {
         }
         let signer = bundles.first().and_then(|_| self.signer(origin));
         let sign = |bundle: Bundle| match &signer {
-            Some(signer) if !bundle.is_as_signed() => signer.bundle(bundle),
+            Some(signer) if !bundle.is_as_signed() => self.sign_bundle(signer, bundle),
             _ => bundle,
         };
         Ok(bundles.iter().map(|slice| sign(slice.bundle().clone())).collect())
