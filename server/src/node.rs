@@ -657,7 +657,7 @@ fn start_gossip(
         peers: config.peers.clone(),
         seed,
         reset_key: folder.reset_key(),
-        tuning: Tuning { read_on: read_on(), ..Tuning::DEFAULT },
+        tuning: Tuning { read_on: read_on(), compression: config.compression(), ..Tuning::DEFAULT },
     };
     Ok(Gossip::start(gossip, tls, world, served)?)
 }

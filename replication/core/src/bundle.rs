@@ -33,7 +33,7 @@ use crate::codec::{DecodeError, Put, Reader, SliceReader};
 use crate::context::Context;
 use crate::event::{EventRef, EventView, Request, RequestRef};
 use crate::fingerprint;
-use crate::id::{Dot, Origin, Seq};
+use crate::id::{Dot, Origin, ProducerId, Seq};
 use crate::signature::{Signature, SignedHead};
 use crate::stamp::Stamp;
 
@@ -63,6 +63,9 @@ pub struct BundleHeader {
     /// Chain hash of the previous bundle.
     pub prev: Chain,
 }
+
+/// Producer of a request, and the place of the request in its encoded bundle.
+pub type RequestRange = (Option<ProducerId>, Range<usize>);
 
 /// Decoded bundle. It shares the bytes that it was decoded from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -240,6 +243,23 @@ impl Bundle {
     fn body_range(&self) -> Range<usize> {
         let end = self.encoded.len() - if self.is_compacted() { 2 * CHAIN_LEN } else { CHAIN_LEN };
         end - self.body.len()..end
+    }
+
+    /// Returns the places of the requests. No other place has a byte that a caller has chosen.
+    ///
+    /// # Errors
+    /// Any [`DecodeError`], also for a gap.
+    pub fn request_ranges(&self) -> Result<Vec<RequestRange>, DecodeError> {
+        let end = self.body_range().end;
+        let mut reader = SliceReader::new(&self.body);
+        let mut ranges = Vec::new();
+        while !reader.rest().is_empty() {
+            let start = end - reader.rest().len();
+            let (request, events) = RequestRef::decode_head(&mut reader)?;
+            (0..events).try_for_each(|_| reader.slice("event").map(drop))?;
+            ranges.push((request.producer.map(|tag| tag.id), start..end - reader.rest().len()));
+        }
+        Ok(ranges)
     }
 
     /// Returns the description of the bundle.

@@ -83,6 +83,8 @@ impl Feature {
     pub const STAMPED_RECEIPTS: Self = Self::new(4, "a receipt with a stamp");
     /// Snapshots that consist of parts.
     pub const PARTS: Self = Self::new(4, "a snapshot in parts");
+    /// Frames and blocks between regions that are compressed piece by piece.
+    pub const PACKED_FRAMES: Self = Self::new(4, "a compressed frame");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

@@ -1,14 +1,16 @@
 //! Blocks: long histories, sent compressed over several QUIC streams at once.
 //!
 //! A block is one uni-directional stream. It has a header, then the bundles in their stored form, each
-//! behind its length, compressed together. The blocks of an origin arrive in any order; the puller sorts
+//! behind its length, compressed together or as one [pack](crate::pack). The blocks of an origin arrive in any order; the puller sorts
 //! them.
 
 use anabranch_core::codec::{Put, Reader};
 use anabranch_core::{Bundle, DecodeError, Origin, Seq};
 use bytes::Bytes;
 
+use crate::config::Compression;
 use crate::frame::{FRAME_BYTES_MAX, WantId, seq};
+use crate::pack::{Packer, Unpacker};
 
 /// Most bytes of a block's body before compression. The last bundle of a block may have the largest
 /// possible size.
@@ -18,7 +20,9 @@ pub const BLOCK_RAW_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 pub const BLOCK_WIRE_BYTES_MAX: usize = BLOCK_RAW_BYTES_MAX + BLOCK_RAW_BYTES_MAX / 128 + 1024;
 
 const ZSTD_LEVEL: i32 = 1;
-const BLOCK_VERSION: u8 = 1;
+/// Versions of a block.
+const SHARED: u8 = 1;
+const PACKED: u8 = 2;
 
 /// Run of bundles of one origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,29 +69,40 @@ pub enum BlockError {
 }
 
 impl Block {
-    /// Returns the block's bytes on the wire.
+    /// Returns the block's bytes on the wire. Any other compression than the shared one needs format 4.
     ///
     /// # Panics
     /// If the block has no bundle.
-    pub fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self, compression: Compression) -> Vec<u8> {
         let head = self.bundles.first();
         let last = self.bundles.last();
         let head = head.expect("a block holds at least one bundle");
         let end = last.expect("a block holds at least one bundle").last().next();
         let mut raw = Vec::with_capacity(self.bundles.iter().map(|g| g.signed_len() + 4).sum());
+        let mut places = Vec::new();
         for bundle in &self.bundles {
             raw.put_varint(bundle.signed_len() as u64);
+            places.push(raw.len()..raw.len() + bundle.signed_len());
             bundle.put_signed(&mut raw);
         }
-        let body = zstd::bulk::compress(&raw, ZSTD_LEVEL).expect("compressing into memory");
-        let mut out = Vec::with_capacity(body.len() + 128);
-        out.put_byte(BLOCK_VERSION);
+        let is_shared = compression == Compression::Shared;
+        let mut out = vec![if is_shared { SHARED } else { PACKED }];
         out.put_u32(self.id.0);
         head.origin().encode(&mut out);
         out.put_varint(head.first().0);
         out.put_varint(end.0);
         out.put_u32(raw.len() as u32);
-        out.put(&body);
+        if is_shared {
+            out.put(&zstd::bulk::compress(&raw, ZSTD_LEVEL).expect("compressing into memory"));
+            return out;
+        }
+        let (raw, mut packer, mut done) = (Bytes::from(raw), Packer::new(compression), 0);
+        for place in places {
+            packer.put(&raw[done..place.start]);
+            done = place.end;
+            packer.put_bundle(&raw.slice(place));
+        }
+        packer.finish(&mut out);
         out
     }
 
@@ -97,10 +112,10 @@ impl Block {
     /// [`BlockError`]. The session that the block came from cannot be trusted then.
     pub fn decode(bytes: Bytes) -> Result<Self, BlockError> {
         let mut reader = Reader::new(bytes);
-        match reader.byte("block version")? {
-            BLOCK_VERSION => {}
+        let version = match reader.byte("block version")? {
+            version @ (SHARED | PACKED) => version,
             value => return Err(invalid("block version", value.into())),
-        }
+        };
         let id = WantId(reader.u32("want id")?);
         let origin = Origin::decode(&mut reader)?;
         let first = seq(&mut reader, "first seq of the block")?;
@@ -109,7 +124,7 @@ impl Block {
         if raw_bytes > BLOCK_RAW_BYTES_MAX {
             return Err(invalid("raw length of the block", raw_bytes as u64));
         }
-        let raw = decompress(&reader.rest(), raw_bytes)
+        let raw = decompress(version, &reader.rest(), raw_bytes)
             .map_err(|problem| BlockError::Decompress { origin: origin.clone(), first, problem })?;
         let bundles = decode_bundles(raw)?;
         check_label(&origin, first, end, &bundles)?;
@@ -121,8 +136,11 @@ fn invalid(what: &'static str, value: u64) -> BlockError {
     DecodeError::Invalid { what, value }.into()
 }
 
-fn decompress(body: &[u8], raw_bytes: usize) -> Result<Bytes, String> {
-    let raw = zstd::bulk::decompress(body, raw_bytes).map_err(|e| e.to_string())?;
+fn decompress(version: u8, body: &[u8], raw_bytes: usize) -> Result<Bytes, String> {
+    let raw = match version {
+        SHARED => zstd::bulk::decompress(body, raw_bytes).map_err(|e| e.to_string())?,
+        _ => Unpacker::default().unpack(body, raw_bytes).map_err(|e| e.to_string())?,
+    };
     if raw.len() == raw_bytes {
         Ok(raw.into())
     } else {
@@ -175,9 +193,13 @@ mod tests {
     #[test]
     fn blocks_are_small_on_the_wire_and_come_back_whole() {
         let raw: usize = block().bundles.iter().map(|bundle| bundle.encoded().len()).sum();
-        let encoded = block().encode();
-        assert!(encoded.len() < raw, "{} of {raw} bytes", encoded.len());
-        assert_eq!(Block::decode(encoded.into()).unwrap(), block());
+        for compression in [Compression::Shared, Compression::PerProducer, Compression::Off] {
+            let encoded = block().encode(compression);
+            assert!(encoded.len() < raw, "{} of {raw} bytes", encoded.len());
+            let texts = encoded.windows(19).filter(|it| it == b"said at some length").count();
+            assert!(compression != Compression::Off || texts == 150, "{texts} payloads are plain");
+            assert_eq!(Block::decode(encoded.into()).unwrap(), block());
+        }
     }
 
     #[test]
@@ -187,7 +209,7 @@ mod tests {
         let mut foreign = block();
         foreign.bundles[9] = history("us", 50, 3)[9].clone();
         for bad in [hole, foreign] {
-            let refused = Block::decode(bad.encode().into());
+            let refused = Block::decode(bad.encode(Compression::Shared).into());
             assert!(matches!(refused, Err(BlockError::Mislabelled { .. })), "{refused:?}");
         }
     }
@@ -199,7 +221,7 @@ mod tests {
         let at = bytes.len() - 20;
         bytes[at] ^= 1;
         altered.bundles[9] = Bundle::decode_trusted(bytes.into()).unwrap();
-        let refused = Block::decode(altered.encode().into());
+        let refused = Block::decode(altered.encode(Compression::Shared).into());
         let chain = DecodeError::Chain { at: altered.bundles[9].first_dot().to_string() };
         assert!(matches!(&refused, Err(BlockError::Decode(e)) if *e == chain), "{refused:?}");
     }
@@ -207,13 +229,13 @@ mod tests {
     #[test]
     fn a_body_that_decompresses_to_more_than_it_says_is_refused_without_growing() {
         let bomb = zstd::bulk::compress(&vec![0; 8 * BLOCK_RAW_BYTES_MAX], ZSTD_LEVEL).unwrap();
-        assert!(decompress(&bomb, 1_000).is_err());
+        assert!(decompress(SHARED, &bomb, 1_000).is_err());
     }
 
     #[test]
     fn garbage_is_refused_and_never_panics() {
         let mut rng = SmallRng::seed_from_u64(5);
-        let good = block().encode();
+        let good = block().encode(Compression::Shared);
         for _ in 0..3_000 {
             let mut bad = good.clone();
             let at = rng.random_range(0..bad.len());

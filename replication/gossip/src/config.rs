@@ -13,6 +13,17 @@ pub enum ReadOn {
     Session,
 }
 
+/// Events that are compressed together on their way to another region (ADR 0053).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Compression {
+    /// All of them.
+    Shared,
+    /// Those of one producer, or else those of one append.
+    PerProducer,
+    /// None.
+    Off,
+}
+
 /// Region to pull from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerRegion {
@@ -60,10 +71,9 @@ pub struct Tuning {
     pub connect_timeout: Duration,
     /// Shortest and longest wait between two attempts to connect.
     pub backoff: (Duration, Duration),
-    /// Number of events that a puller may be behind before history is sent as compressed blocks.
+    /// Number of events that a puller may be behind before history is sent as blocks.
     pub catch_up_events: u64,
-    /// Bytes that may be read without reaching the end of the log before history is sent as compressed
-    /// blocks.
+    /// Bytes that may be read without reaching the end of the log before history is sent as blocks.
     pub catch_up_bytes: usize,
     /// Bytes of bundles in one read, while a puller is close to the end of the log.
     pub live_bytes: usize,
@@ -79,6 +89,8 @@ pub struct Tuning {
     pub questions_bytes_max: usize,
     /// Place where reads of the log run.
     pub read_on: ReadOn,
+    /// Compression of the events that this node sends.
+    pub compression: Compression,
 }
 
 impl Tuning {
@@ -100,6 +112,7 @@ impl Tuning {
         question_bytes: 10 * 1024 * 1024,
         questions_bytes_max: 64 * 1024 * 1024,
         read_on: ReadOn::BlockingPool,
+        compression: Compression::PerProducer,
     };
 }
 

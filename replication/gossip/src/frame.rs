@@ -3,19 +3,24 @@
 //! A frame is a little-endian `u32` length, a byte for the kind, and the fields. [`Hello`] holds the
 //! version of the wire. The ALPN holds the version of the framing and of the hello itself, so nodes of
 //! two versions can still tell each other which version they speak. A frame of an unknown kind is an
-//! error; it is never skipped. Decoding never panics and never holds more than [`FRAME_BYTES_MAX`].
+//! error; it is never skipped. Decoding never panics and never holds more than a few times [`FRAME_BYTES_MAX`].
+//!
+//! From format 4 on, the server wraps its frames in [packs](crate::pack). A pack is the content of a frame of its own kind.
 
 use anabranch_core::codec::{Put, Reader};
 use anabranch_core::signing::SignedHead;
 use anabranch_core::{DecodeError, Digest, Format, NodeId, Origin, RegionName, Seq, ShardId};
 use bytes::{Buf, Bytes, BytesMut};
 
+use crate::config::Compression;
+use crate::pack::{Packer, Unpacker};
+
 /// Version of the wire. Both hellos must carry the same one. Version 2 added questions.
 pub const WIRE_VERSION: u16 = 2;
 
-/// Most bytes of a frame that is read. The largest possible bundle fits, with room to spare.
+/// Most bytes of a frame that is read. The largest possible bundle fits, also in a pack with the frames before it.
 pub const FRAME_BYTES_MAX: usize = 10 * 1024 * 1024;
-const _: () = assert!(anabranch_core::limits::BUNDLE_BYTES_MAX < FRAME_BYTES_MAX);
+const _: () = assert!(anabranch_core::limits::BUNDLE_BYTES_MAX + 256 * 1024 < FRAME_BYTES_MAX);
 
 /// Most digests in one frame, and most heads.
 const DIGESTS_MAX: usize = 1_024;
@@ -99,6 +104,7 @@ const REPORT: u8 = 5;
 /// Report with signatures. Only a log that signs sends it.
 const REPORT_SIGNED: u8 = 6;
 const FORMAT: u8 = 7;
+const PACK: u8 = 8;
 
 impl Frame {
     /// Returns the bytes of the frame, including its length.
@@ -117,16 +123,12 @@ impl Frame {
                 out.put_u32(id.0);
             }
             Self::Bundle { id, bundle } => {
-                out.reserve(8 + bundle.len());
-                out.put_byte(BUNDLE);
-                out.put_u32(id.0);
-                out.put(bundle);
+                return [&bundle_head(*id, bundle), &bundle[..]].concat();
             }
             Self::Report(report) => report.encode(&mut out),
             Self::Format(format) => out.put(&[FORMAT, format.0]),
         }
-        let len = u32::try_from(out.len() - LENGTH_BYTES).expect("bundles are a few megabytes");
-        out[..LENGTH_BYTES].copy_from_slice(&len.to_le_bytes());
+        set_length(&mut out, 0);
         out
     }
 
@@ -152,6 +154,21 @@ impl Frame {
         reader.finish("frame")?;
         Ok(frame)
     }
+}
+
+/// Writes the length into a frame of which `missing` bytes are still to follow.
+fn set_length(frame: &mut [u8], missing: usize) {
+    let len = u32::try_from(frame.len() - LENGTH_BYTES + missing);
+    frame[..LENGTH_BYTES].copy_from_slice(&len.expect("bundles are a few megabytes").to_le_bytes());
+}
+
+/// Returns the bytes of a frame before its bundle.
+fn bundle_head(id: WantId, bundle: &[u8]) -> Vec<u8> {
+    let mut out = vec![0; LENGTH_BYTES];
+    out.put_byte(BUNDLE);
+    out.put_u32(id.0);
+    set_length(&mut out, bundle.len());
+    out
 }
 
 /// Reads the number of an event. Refuses 0 and the upper half of the range, which is not in use.
@@ -309,10 +326,64 @@ impl Beside {
     }
 }
 
+/// Gathers the frames for one write.
+#[derive(Default)]
+pub struct FrameWriter {
+    /// Frames from before the packing began.
+    bytes: Vec<u8>,
+    packer: Option<Packer>,
+    /// Size of the frames in the packer.
+    packed_bytes: usize,
+}
+
+impl FrameWriter {
+    /// Packs all further frames. The other side must know the format for that.
+    pub fn pack(&mut self, compression: Compression) {
+        self.packer.get_or_insert_with(|| Packer::new(compression));
+    }
+
+    /// Adds a frame.
+    pub fn push(&mut self, frame: &Frame) {
+        let Some(packer) = &mut self.packer else { return self.bytes.append(&mut frame.encode()) };
+        if let Frame::Bundle { id, bundle } = frame {
+            let head = bundle_head(*id, bundle);
+            packer.put(&head);
+            packer.put_bundle(bundle);
+            self.packed_bytes += head.len() + bundle.len();
+        } else {
+            let bytes = frame.encode();
+            packer.put(&bytes);
+            self.packed_bytes += bytes.len();
+        }
+    }
+
+    /// Returns the size of the frames that wait, without compression.
+    pub fn plain_bytes(&self) -> usize {
+        self.bytes.len() + self.packed_bytes
+    }
+
+    /// Returns the bytes for the stream.
+    pub fn take(&mut self) -> Vec<u8> {
+        let mut out = std::mem::take(&mut self.bytes);
+        if let Some(packer) = self.packer.as_mut().filter(|_| self.packed_bytes > 0) {
+            let start = out.len();
+            out.put(&[0; LENGTH_BYTES]);
+            out.put_byte(PACK);
+            packer.finish(&mut out);
+            set_length(&mut out[start..], 0);
+            self.packed_bytes = 0;
+        }
+        out
+    }
+}
+
 /// Buffer that cuts a stream of bytes into frames.
 #[derive(Debug, Default)]
 pub struct FrameBuffer {
     bytes: BytesMut,
+    unpacker: Box<Unpacker>,
+    /// Frames of the last pack that are not read yet.
+    unpacked: Bytes,
 }
 
 impl FrameBuffer {
@@ -326,6 +397,21 @@ impl FrameBuffer {
     /// # Errors
     /// Any [`DecodeError`]. The rest of the stream cannot be read then.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, DecodeError> {
+        while self.unpacked.is_empty() {
+            let Some(frame) = self.next_on_the_wire()? else { return Ok(None) };
+            let Some((&PACK, pack)) = frame.split_first() else {
+                return Frame::decode(frame).map(Some);
+            };
+            self.unpacked = self.unpacker.unpack(pack, FRAME_BYTES_MAX)?.into();
+        }
+        let mut reader = Reader::new(std::mem::take(&mut self.unpacked));
+        let len = u32::from_le_bytes(reader.array("frame length")?);
+        let frame = reader.take("frame in a pack", len as usize)?;
+        self.unpacked = reader.rest();
+        Frame::decode(frame).map(Some)
+    }
+
+    fn next_on_the_wire(&mut self) -> Result<Option<Bytes>, DecodeError> {
         let Some(length) = self.bytes.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let len = u32::from_le_bytes(*length) as usize;
         if len > FRAME_BYTES_MAX {
@@ -336,7 +422,7 @@ impl FrameBuffer {
             return Ok(None);
         }
         self.bytes.advance(LENGTH_BYTES);
-        Frame::decode(self.bytes.split_to(len).freeze()).map(Some)
+        Ok(Some(self.bytes.split_to(len).freeze()))
     }
 }
 
@@ -378,7 +464,15 @@ mod tests {
 
     #[test]
     fn frames_come_back_however_the_stream_is_cut() {
-        let bytes: Vec<u8> = samples().iter().flat_map(Frame::encode).collect();
+        let mut writer = FrameWriter::default();
+        let mut bytes = Vec::new();
+        for round in 0..3 {
+            samples().iter().for_each(|frame| writer.push(frame));
+            writer.pack(Compression::PerProducer);
+            bytes.extend(if round > 0 { writer.take() } else { Vec::new() });
+        }
+        assert!(writer.take().is_empty());
+        assert!(bytes.len() < 2 * samples().iter().flat_map(Frame::encode).count());
         for step in [1, 3, 7, bytes.len()] {
             let mut buffer = FrameBuffer::default();
             let mut read = Vec::new();
@@ -388,7 +482,7 @@ mod tests {
                     read.push(frame);
                 }
             }
-            assert_eq!(read, samples(), "in chunks of {step}");
+            assert_eq!(read, [samples(), samples(), samples()].concat(), "in chunks of {step}");
         }
     }
 

@@ -8,7 +8,7 @@
 //! Reading order:
 //!
 //! 1. [`traits`]: interfaces between gossip and the node
-//! 2. [`frame`] and [`block`]: the bytes on the wire
+//! 2. [`frame`], [`block`] and [`pack`]: the bytes on the wire
 //! 3. [`session`]: both ends of a session, as machines without I/O
 //! 4. [`plan`]: the choice of the region through which each origin is pulled
 //! 5. [`question`]: questions that regions ask each other beside history
@@ -21,6 +21,7 @@ pub mod config;
 pub mod dev_ca;
 pub mod driver;
 pub mod frame;
+pub mod pack;
 pub mod plan;
 pub mod question;
 #[cfg(test)]
@@ -31,7 +32,7 @@ pub mod shaped;
 pub mod tls;
 pub mod traits;
 
-pub use config::{GossipConfig, PeerRegion, ReadOn, Tuning};
+pub use config::{Compression, GossipConfig, PeerRegion, ReadOn, Tuning};
 pub use dev_ca::{DevCa, IssuedCert};
 pub use driver::ask::AskError;
 pub use driver::links::{LinkState, LinkStatus};

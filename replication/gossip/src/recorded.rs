@@ -140,7 +140,7 @@ fn questions_and_replies_keep_their_bytes() {
 #[test]
 fn blocks_keep_their_bytes_before_compression() {
     let block = Block { id: WantId(4), bundles: history("eu", 3, 2) };
-    let written = block.encode();
+    let written = block.encode(crate::Compression::Shared);
     let held = recorded("block", &written);
     assert_eq!(
         hex(&unpacked(&written)),

@@ -38,6 +38,9 @@ pub struct Config {
     /// Limit on the lag of other regions, for which appends are slowed down. Without it, they never are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub throttle_after: Option<Span>,
+    /// Events that are compressed together on their way to other regions. The default depends on access control.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replication_compression: Option<ReplicationCompression>,
     /// True if users with `operate` may change nodes and regions through the API.
     pub membership_on_api: bool,
     /// True if KurrentDB's clients get positions below 2^53, also in an installation that release 0.2 or 0.1 has founded.
@@ -106,6 +109,18 @@ pub struct Config {
     /// Other addresses for nodes of this region that cannot be reached directly.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
+}
+
+/// Events that are compressed together on their way to other regions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReplicationCompression {
+    /// All of them.
+    Shared,
+    /// Those of one producer, or else those of one append.
+    PerProducer,
+    /// None.
+    Off,
 }
 
 /// Form of log lines.
@@ -342,6 +357,7 @@ impl Config {
         guest: false,
         park_after: None,
         throttle_after: None,
+        replication_compression: None,
         membership_on_api: false,
         kurrentdb_short_positions: false,
         console_appends: false,

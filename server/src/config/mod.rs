@@ -24,8 +24,8 @@ pub use advertise::{Advertise, PerNode};
 pub use backup::Backup;
 pub use error::ConfigError;
 pub use file::{
-    Admission, Archive, Clock, Config, Listen, Log, LogFormat, Member, Peer, Raft, RequestLimits,
-    Route, Tls,
+    Admission, Archive, Clock, Config, Listen, Log, LogFormat, Member, Peer, Raft,
+    ReplicationCompression, RequestLimits, Route, Tls,
 };
 pub use overrides::Overrides;
 pub use renamed::{note_new_names, use_released_names};

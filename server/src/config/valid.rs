@@ -8,8 +8,9 @@ use std::time::Duration;
 use anabranch_core::region::REMEMBERED_BYTES;
 use anabranch_core::shard::SHARDS_MAX;
 use anabranch_core::{Limits, NodeId, RegionName};
-use anabranch_gossip::PeerRegion;
+use anabranch_gossip::{Compression, PeerRegion};
 
+use super::ReplicationCompression;
 use super::error::ConfigError;
 use super::file::{Archive, Config, Log, Member, Raft, RequestLimits, Route, Tls};
 use super::units::{Size, Span};
@@ -47,6 +48,7 @@ pub struct ValidConfig {
     pub(crate) is_guest: bool,
     pub(crate) park_after: Option<Duration>,
     pub(crate) throttle_after: Option<Duration>,
+    pub(crate) replication_compression: Option<ReplicationCompression>,
     pub(crate) membership_on_api: bool,
     pub(crate) kurrentdb_short_positions: bool,
     pub(crate) console_appends: bool,
@@ -105,6 +107,16 @@ const MEMORY_MOST: Size = Size::mib(64 << 10);
 const RESERVE_MOST: Size = Size::mib(1 << 10);
 
 impl ValidConfig {
+    /// Returns the compression between regions. Without access control, every caller may read all events anyway.
+    pub(crate) fn compression(&self) -> Compression {
+        match self.replication_compression {
+            Some(ReplicationCompression::Shared) => Compression::Shared,
+            Some(ReplicationCompression::Off) => Compression::Off,
+            None if self.access.is_none() => Compression::Shared,
+            None | Some(ReplicationCompression::PerProducer) => Compression::PerProducer,
+        }
+    }
+
     /// Returns the part of `log.cache-size` that one shard gets.
     pub(crate) fn cache_bytes_of_a_shard(&self) -> usize {
         (self.sizes().records.bytes() / usize::from(self.shards)).max(MEMORY_LEAST.bytes())
@@ -250,6 +262,7 @@ impl Config {
             join: self.join,
             is_guest: self.guest,
             throttle_after: self.throttle_after.map(|span| span.0),
+            replication_compression: self.replication_compression,
             park_after: self.park_after.map(|span| span.0),
             membership_on_api: self.membership_on_api,
             kurrentdb_short_positions: self.kurrentdb_short_positions,

@@ -92,6 +92,9 @@ impl Page {
     pub(super) fn link(&mut self, to: impl IntoIterator<Item = (String, &'static str, bool)>) {
         self.gauge("link", "1 for the state of the link to region `to`: direct, relayed through a third region, or down. Known to the leader", to.into_iter().map(|(to, state, is)| ([("to", to), ("state", state.to_owned())], u64::from(is))))
     }
+    pub(super) fn link_sent(&mut self, to: impl IntoIterator<Item = (String, u64)>) {
+        self.counter("link_sent_bytes", "Bytes that this node sent to region `to`, with the headers of IP and UDP", to.into_iter().map(|(to, bytes)| ([("to", to)], bytes)))
+    }
     pub(super) fn link_rtt(&mut self, to: impl IntoIterator<Item = (String, Duration)>) {
         self.gauge("link_rtt_seconds", "Round trip to region `to`. Known to the leader while it is connected to that region", to.into_iter().map(|(to, rtt)| ([("to", to)], rtt.as_secs_f64())))
     }

@@ -158,6 +158,9 @@ impl Collector for Readings {
         }
         let is_ahead = |shard: &Shard| matches!(shard.backup_check(), BackupCheck::Ahead(_));
         page.backup_ahead(shards.iter().any(is_ahead));
+        page.link_sent(
+            self.0.gossip.bytes_sent().into_iter().map(|(to, bytes)| (to.to_string(), bytes)),
+        );
         page.disk_free(RealStorage.free_bytes(&self.0.data_dir));
         for shard in shards.iter() {
             page.shard = (shards.count() > 1).then(|| shard.id());

@@ -164,6 +164,8 @@ async fn each_metric_moves_when_its_thing_happens() {
     for name in ["link_rtt_seconds{to=us}", "clock_offset_seconds{to=us}"] {
         becomes(leading, name, |seconds| seconds.abs() < 5.0).await;
     }
+    let sent = after.value("link_sent_bytes_total{to=us}").unwrap();
+    becomes(leading, "link_sent_bytes_total{to=us}", |bytes| bytes > sent).await;
     // Both regions append at the same time until neither sees the other's event.
     while Scrape::of(leading).await.value("conflicts_total") == Some(0.0) {
         let (one, other) =

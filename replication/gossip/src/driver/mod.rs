@@ -10,6 +10,7 @@ mod serve;
 mod stream;
 mod tap;
 mod timing;
+mod traffic;
 mod transport;
 
 use std::collections::BTreeMap;
@@ -168,6 +169,7 @@ struct Shared {
     /// Room for the questions of other regions.
     room: Room,
     tap: tap::Tap,
+    traffic: traffic::Traffic,
 }
 
 /// State of one shard.
@@ -200,11 +202,14 @@ impl Shared {
     {
         let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
         match self.tls.admit(*chain.unwrap_or_default()) {
-            Ok((Certified::Region(region), until_refused)) => tokio::select! {
-                biased;
-                error = until_refused => error.into(),
-                error = session(region) => error,
-            },
+            Ok((Certified::Region(region), until_refused)) => {
+                let _counted = self.traffic.count(&region, connection);
+                tokio::select! {
+                    biased;
+                    error = until_refused => error.into(),
+                    error = session(region) => error,
+                }
+            }
             Ok(_) => TlsError::Refused { problem: "it must name one region".to_owned() }.into(),
             Err(error) => error.into(),
         }
@@ -261,8 +266,9 @@ impl Gossip {
         let shards = shards.collect();
         let room = Room::new(config.tuning.questions_bytes_max);
         let tls = tls.clone();
-        let tap = tap::Tap::default();
-        let shared = Arc::new(Shared { config, endpoint, tls, resolver, clock, shards, room, tap });
+        let (tap, traffic) = Default::default();
+        let shared = Shared { config, endpoint, tls, resolver, clock, shards, room, tap, traffic };
+        let shared = Arc::new(shared);
         let mut tasks = JoinSet::new();
         tasks.spawn(serve::accept(shared.clone()));
         tasks.spawn(show_newest(shared.clone(), identities));
@@ -307,6 +313,11 @@ impl Gossip {
     /// As [`pull`](Self::pull).
     pub fn links(&self, shard: ShardId) -> Vec<LinkStatus> {
         self.shard(shard).board.statuses()
+    }
+
+    /// Returns the bytes that this node has sent to each region since its start, with the headers of IP and UDP.
+    pub fn bytes_sent(&self) -> Vec<(RegionName, u64)> {
+        self.shared.traffic.sent()
     }
 
     /// Returns the address of the endpoint.

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use anabranch_core::format::Feature;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Bundle, Format, Origin, RegionName, Seq};
 use quinn::{Connection, Incoming, SendStream};
@@ -14,9 +15,8 @@ use super::answer::{self, Answering};
 use super::stream::FrameReader;
 use super::{LinkError, Shared, now, timing, until};
 use crate::block::Block;
-use crate::config::PeerRegion;
-use crate::config::ReadOn;
-use crate::frame::{Frame, Report};
+use crate::config::{Compression, PeerRegion, ReadOn};
+use crate::frame::{Frame, FrameWriter, Report};
 use crate::session::SessionError;
 use crate::session::server::{Action, BLOCKS_UNDER_WAY, Input, ReadRequest, Server};
 use crate::traits::{Source, SourceError};
@@ -98,6 +98,7 @@ struct Session<'a> {
     server: Server,
     answering: Answering,
     send: SendStream,
+    unsent: FrameWriter,
     frames: FrameReader,
     reading: Option<Reading>,
     blocks: JoinSet<()>,
@@ -146,6 +147,7 @@ impl<'a> Session<'a> {
             server,
             answering,
             send,
+            unsent: FrameWriter::default(),
             frames,
             reading,
             blocks,
@@ -193,27 +195,39 @@ impl<'a> Session<'a> {
     /// Carries out all decisions. Gathers frames, so that many small bundles need one write. A write
     /// waits while the other side does not read; this is the back-pressure.
     async fn carry_out(&mut self) -> Result<(), LinkError> {
-        let mut out = Vec::new();
+        if let Some(compression) = self.packing() {
+            self.unsent.pack(compression);
+        }
         while let Some(action) = self.server.poll_action() {
             match action {
-                Action::Send(frame) => out.append(&mut frame.encode()),
-                Action::Report => out.append(&mut Frame::Report(self.report()?).encode()),
+                Action::Send(frame) => self.unsent.push(&frame),
+                Action::Report => {
+                    if let Some(report) = self.server.shorten(now(), self.report()?) {
+                        self.unsent.push(&Frame::Report(report));
+                    }
+                }
                 Action::Read(request) => self.reading = Some(self.read(request)),
                 Action::SendBlock { number, block } => self.send_block(number, block).await?,
             }
-            if out.len() >= WRITE_BYTES {
-                self.write(&std::mem::take(&mut out)).await?;
+            if self.unsent.plain_bytes() >= WRITE_BYTES {
+                self.write().await?;
             }
         }
         if self.told < self.source.format() {
             self.told = self.source.format();
-            out.append(&mut Frame::Format(self.told).encode());
+            self.unsent.push(&Frame::Format(self.told));
         }
-        self.write(&out).await
+        self.write().await
     }
 
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
-        self.send.write_all(bytes).await.map_err(|_| LinkError::Ended)
+    /// Returns the compression, if the other side reads packs.
+    fn packing(&self) -> Option<Compression> {
+        let reads_packs = self.server.their_format().allows(Feature::PACKED_FRAMES);
+        reads_packs.then_some(self.shared.config.tuning.compression)
+    }
+
+    async fn write(&mut self) -> Result<(), LinkError> {
+        self.send.write_all(&self.unsent.take()).await.map_err(|_| LinkError::Ended)
     }
 
     fn report(&self) -> Result<Report, LinkError> {
@@ -251,8 +265,9 @@ impl<'a> Session<'a> {
     async fn send_block(&mut self, number: u64, block: Block) -> Result<(), LinkError> {
         let mut stream = self.connection.open_uni().await?;
         let done = self.block_done.0.clone();
+        let compression = self.packing().unwrap_or(Compression::Shared);
         self.blocks.spawn(async move {
-            let written = stream.write_all(&block.encode()).await;
+            let written = stream.write_all(&block.encode(compression)).await;
             // `stopped` returns once the other side's transport has acknowledged everything. An error
             // means that the connection has ended, which the session notices itself.
             if written.is_ok()

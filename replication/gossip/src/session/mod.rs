@@ -9,6 +9,7 @@ pub mod pulse;
 pub mod server;
 #[cfg(test)]
 pub(crate) mod testing;
+mod told;
 
 use std::time::Duration;
 

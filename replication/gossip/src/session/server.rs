@@ -6,19 +6,25 @@
 //! For an origin that is far behind, the server sends blocks. At most [`BLOCKS_UNDER_WAY`] are on their
 //! way, counted from the oldest one that is not acknowledged. The origin returns to the session's stream
 //! only when all its blocks are acknowledged. This limits how much the puller has to sort.
+//!
+//! A report follows each change of the log, at a distance. It is whole once in a heartbeat, and otherwise has only the news.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use anabranch_core::{Bundle, Format, Origin, RegionName, Seq};
 
+use super::told::Told;
 use super::{SessionError, WANTS_MAX, check_hello};
 use crate::block::Block;
 use crate::config::Tuning;
-use crate::frame::{Frame, Hello, WantId};
+use crate::frame::{Frame, Hello, Report, WantId};
 
 /// Most blocks from the oldest unacknowledged one to the newest, both included.
 pub const BLOCKS_UNDER_WAY: u64 = 4;
+
+/// Number of [gaps](Tuning::digest_gap) for which the server's own bundles may take the place of a report.
+const DEFERRED_GAPS: u32 = 10;
 
 /// Request to read more of an origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +75,7 @@ pub enum Action {
         /// Block to send.
         block: Block,
     },
-    /// Write the newest digests and the clock to the session's stream.
+    /// Pass the newest digests and the clock to [`Server::shorten`], and write the result to the session's stream.
     Report,
 }
 
@@ -115,8 +121,12 @@ pub struct Server {
     reading: Option<WantId>,
     blocks: VecDeque<BlockUnderWay>,
     next_block: u64,
+    /// Times at which the last report was sent, the last whole one was sent, and the last one was due.
     reported_at: Option<Instant>,
+    whole_at: Option<Instant>,
+    due_at: Option<Instant>,
     report_at: Option<Instant>,
+    told: Told,
     actions: VecDeque<Action>,
 }
 
@@ -137,7 +147,10 @@ impl Server {
             blocks,
             next_block: 0,
             reported_at: None,
+            whole_at: None,
+            due_at: None,
             report_at: None,
+            told: Told::default(),
             actions,
         }
     }
@@ -150,7 +163,7 @@ impl Server {
         match input {
             Input::Frame(frame) => self.handle_frame(now, frame)?,
             Input::Changed => self.handle_changed(now),
-            Input::Read { id, bundles, held } => self.handle_read(id, bundles, held),
+            Input::Read { id, bundles, held } => self.handle_read(now, id, bundles, held),
             Input::BlockDone(number) => self.handle_block_done(number),
             Input::Elapsed => {}
         }
@@ -158,6 +171,23 @@ impl Server {
         self.read_on();
         self.report(now);
         Ok(())
+    }
+
+    /// Takes the report for an [`Action::Report`], and returns as much of it as is to be sent.
+    pub fn shorten(&mut self, now: Instant, report: Report) -> Option<Report> {
+        let heartbeat = self.tuning.heartbeat;
+        let report = if self.whole_at.is_none_or(|whole_at| whole_at + heartbeat <= now) {
+            (self.whole_at, self.told) = (Some(now), Told::default());
+            Some(report)
+        } else {
+            self.told.news(report, |origin| self.wants.values().any(|flow| flow.origin == *origin))
+        };
+        if let Some(report) = &report {
+            self.told.note(report);
+            self.reported_at = Some(now);
+        }
+        self.report_at = self.reported_at.map(|reported_at| reported_at + heartbeat);
+        report
     }
 
     /// Returns the format that the puller's log is known to have.
@@ -183,9 +213,7 @@ impl Server {
                 check_hello(&self.ours, &theirs, &self.region)?;
                 self.theirs = Some(theirs);
                 self.actions.push_back(Action::Send(Frame::Hello(self.ours.clone())));
-                self.actions.push_back(Action::Report);
-                self.reported_at = Some(now);
-                self.report_at = Some(now + self.tuning.heartbeat);
+                self.ask_for_report(now);
                 Ok(())
             }
             (None, _) => Err(SessionError::OutOfPlace { frame: "a frame before the hello" }),
@@ -231,7 +259,7 @@ impl Server {
         }
     }
 
-    fn handle_read(&mut self, id: WantId, bundles: Vec<Bundle>, held: Seq) {
+    fn handle_read(&mut self, now: Instant, id: WantId, bundles: Vec<Bundle>, held: Seq) {
         self.reading = None;
         let Some(flow) = self.wants.get_mut(&id) else { return };
         let Some(last) = bundles.last().map(Bundle::last) else {
@@ -252,6 +280,11 @@ impl Server {
                     || (behind > 0 && flow.run_bytes > self.tuning.catch_up_bytes)
                 {
                     flow.mode = Mode::CatchUp;
+                }
+                if let Some(own) =
+                    bundles.last().filter(|it| Some(it.origin()) == self.ours.origin.as_ref())
+                {
+                    self.defer_report(now, own);
                 }
                 let send = |bundle: Bundle| {
                     let mut signed = Vec::with_capacity(bundle.signed_len());
@@ -327,10 +360,22 @@ impl Server {
         let Some(report_at) = self.report_at else { return };
         let late = report_at + self.report_patience() <= now;
         if late || (report_at <= now && self.reading.is_none()) {
-            self.actions.push_back(Action::Report);
-            self.reported_at = Some(now);
-            self.report_at = Some(now + self.tuning.heartbeat);
+            self.ask_for_report(now);
         }
+    }
+
+    fn ask_for_report(&mut self, now: Instant) {
+        self.actions.push_back(Action::Report);
+        self.due_at = Some(now);
+        self.report_at = Some(now + self.tuning.heartbeat);
+    }
+
+    /// Lets the next report wait, because a bundle of this log says as much.
+    fn defer_report(&mut self, now: Instant, bundle: &Bundle) {
+        self.told.note_bundle(bundle);
+        let gap = self.tuning.digest_gap;
+        let until = self.due_at.map(|due_at| (now + gap).min(due_at + DEFERRED_GAPS * gap));
+        self.report_at = self.report_at.max(until);
     }
 
     fn report_patience(&self) -> Duration {

@@ -1,6 +1,7 @@
 use super::*;
 use crate::session::testing::{history, origin};
-use anabranch_core::{NodeId, ShardId};
+use anabranch_core::signing::{Signature, SignedHead};
+use anabranch_core::{Chain, Digest, NodeId, ShardId, Stamp};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -18,6 +19,18 @@ fn hello(region: &str) -> Hello {
 struct Case {
     server: Server,
     now: Instant,
+    /// The whole report as of now, and what was sent of the reports so far.
+    report: Report,
+    sent: Vec<Report>,
+}
+
+fn digest(region: &str, stamp: u64, seq: u64) -> Digest {
+    Digest::new(origin(region), Stamp(stamp), [(origin(region), Seq(seq))].into_iter().collect())
+}
+
+fn head(region: &str, last: u64) -> SignedHead {
+    let signature = Signature { content: Chain::START, bytes: [0; 64] }.into();
+    SignedHead { origin: origin(region), last: Seq(last), chain: Chain::START, signature }
 }
 
 impl Case {
@@ -27,7 +40,13 @@ impl Case {
         let tuning = Tuning { catch_up_events: 10, live_bytes: 1, ..Tuning::DEFAULT };
         let region = RegionName::new("us").unwrap();
         let now = tokio::time::Instant::now().into_std();
-        let mut case = Self { server: Server::new(hello("eu"), region, tuning), now };
+        let report = Report {
+            clock_unix_ms: 0,
+            digests: vec![digest("eu", 1, 0), digest("asia", 1, 1), digest("us", 1, 1)],
+            heads: vec![head("asia", 1), head("us", 1)],
+        };
+        let server = Server::new(hello("eu"), region, tuning);
+        let mut case = Self { server, now, report, sent: Vec::new() };
         let actions = case.give(Input::Frame(Frame::Hello(hello("us"))));
         assert_eq!(actions, [Action::Send(Frame::Hello(hello("eu"))), Action::Report]);
         case
@@ -41,7 +60,22 @@ impl Case {
     }
     fn give(&mut self, input: Input) -> Vec<Action> {
         self.server.handle(self.now, input).unwrap();
-        std::iter::from_fn(|| self.server.poll_action()).collect()
+        let actions = Vec::from_iter(std::iter::from_fn(|| self.server.poll_action()));
+        if actions.contains(&Action::Report) {
+            self.sent.extend(self.server.shorten(self.now, self.report.clone()));
+        }
+        actions
+    }
+    /// Changes the log after a while, answers all reads with nothing, and returns the report that is sent for that.
+    fn change(&mut self, edit: impl FnOnce(&mut Report)) -> Option<Report> {
+        edit(&mut self.report);
+        self.now += 20 * MS;
+        self.sent.clear();
+        self.give(Input::Changed);
+        while let Some(WantId(id)) = self.server.reading {
+            self.read(id, &[], 0);
+        }
+        self.sent.pop()
     }
     fn elapse(&mut self, by: Duration) -> Vec<Action> {
         self.now += by;
@@ -149,6 +183,7 @@ fn what_is_no_longer_wanted_is_not_sent() {
 #[test]
 fn digests_follow_changes_at_a_distance_and_beat_when_nothing_changes() {
     let mut case = Case::connected();
+    case.report.digests[0].stamp.0 += 1;
     assert_eq!(case.give(Input::Changed), [], "one was just sent");
     assert_eq!(case.server.deadline(), Some(case.now + 10 * MS));
     assert_eq!(case.elapse(9 * MS), []);
@@ -158,6 +193,52 @@ fn digests_follow_changes_at_a_distance_and_beat_when_nothing_changes() {
     assert_eq!(case.elapse(MS), [Action::Report]);
     case.now += 20 * MS;
     assert_eq!(case.give(Input::Changed), [Action::Report], "long enough after the last");
+}
+
+#[test]
+fn between_heartbeats_a_report_has_only_the_news_that_the_puller_does_not_hear_elsewhere() {
+    let mut case = Case::connected();
+    assert_eq!(case.sent, [case.report.clone()]);
+    assert_eq!(case.change(|_| ()), None);
+    assert_eq!(case.change(|it| it.digests[1] = digest("asia", 2, 1)), None);
+    let sent =
+        case.change(|it| (it.digests[0], it.heads[0]) = (digest("eu", 2, 0), head("asia", 2)));
+    let sent = sent.unwrap();
+    assert_eq!((sent.digests, sent.heads), (vec![digest("eu", 2, 0)], vec![head("asia", 2)]));
+
+    case.want(1, "asia", 1);
+    let sent = case.change(|it| it.digests[1] = digest("asia", 3, 2)).unwrap();
+    assert_eq!((sent.digests, sent.heads), (case.report.digests[..2].to_vec(), vec![]));
+    assert_eq!(case.change(|_| ()), None);
+    assert_eq!(
+        case.server.deadline(),
+        Some(case.now + 480 * MS),
+        "silence does not delay the heartbeat"
+    );
+    case.elapse(480 * MS);
+    assert_eq!(case.sent, [case.report.clone()]);
+}
+
+#[test]
+fn own_bundles_take_the_place_of_reports_but_not_for_long() {
+    let mut case = Case::connected();
+    case.want(1, "eu", 1);
+    case.read(1, &[], 0);
+    let bundles = history("eu", 26, 1);
+    let mut reported = Vec::new();
+    for (bundle, seq) in bundles.iter().zip(1..) {
+        case.now += 4 * MS;
+        // An import has raised the stamp after each bundle but the last.
+        case.report.digests[0] = digest("eu", bundle.stamp().0 + u64::from(seq < 26), seq);
+        case.sent.clear();
+        case.give(Input::Changed);
+        case.read(1, std::slice::from_ref(bundle), seq);
+        case.read(1, &[], seq);
+        reported.extend(case.sent.pop().map(|_| seq));
+    }
+    assert_eq!(reported, [25]);
+    assert_eq!(case.elapse(10 * MS), [Action::Report]);
+    assert_eq!(case.sent, [], "the last bundle has said it all");
 }
 
 #[test]
