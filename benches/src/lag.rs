@@ -69,7 +69,7 @@ type Arrivals = JoinHandle<anyhow::Result<Histogram<u64>>>;
 
 /// Starts a subscriber at the end of the log. The receiver reports when the subscriber is active, because
 /// skipping earlier events does not count as lag.
-fn subscribe(
+pub(crate) fn subscribe(
     reader: &Client,
     order: Order,
     started: Instant,

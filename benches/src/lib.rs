@@ -14,6 +14,7 @@ pub mod compare;
 pub mod cpu;
 pub mod disasters;
 pub mod disk;
+pub mod distance;
 pub mod floors;
 pub mod groups;
 pub mod growth;

@@ -1,8 +1,8 @@
 //! Load generator. Its commands are listed by `cargo run --release -p anabranch-bench -- --help`.
 
 use anabranch_bench::{
-    absence, ageing, aggregates, backup, compare, disasters, floors, groups, growth, instructions,
-    load, overload, security, served, subscribers, suite,
+    absence, ageing, aggregates, backup, compare, disasters, distance, floors, groups, growth,
+    instructions, load, overload, security, served, subscribers, suite,
 };
 use clap::{Parser, Subcommand};
 
@@ -38,6 +38,8 @@ enum What {
     Ageing(ageing::AgeingArgs),
     /// Measures how costs follow the size and the age of a store.
     Growth(growth::GrowthArgs),
+    /// Measures what several regions cost: traffic, CPU and the delay of the global order.
+    Distance(distance::DistanceArgs),
     /// Measures the cost of TLS, of a user with permissions, and of encryption at rest.
     Security(security::SecurityArgs),
     /// Measures consumer groups: their rate beside NATS and Redis, idle groups, and the death of the leader.
@@ -78,6 +80,7 @@ fn main() -> anyhow::Result<()> {
             What::Seal(args) => absence::seal(&args).await,
             What::Ageing(args) => ageing::run(&args).await,
             What::Growth(args) => growth::run(&args).await,
+            What::Distance(args) => distance::run(&args).await,
             What::Security(args) => security::run(&args).await,
             What::Away(args) => absence::away(&args).await,
             What::Backup(args) => backup::run(&args).await,

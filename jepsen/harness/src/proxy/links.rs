@@ -91,6 +91,10 @@ impl Links {
             proxy.set_delay(self.delay);
         }
     }
+    /// Returns the size of all packets so far, with the headers of IPv4 and UDP.
+    pub fn bytes(&self) -> u64 {
+        self.proxies.values().flatten().map(Proxy::bytes).sum()
+    }
     /// Returns the number of packets in all proxies.
     pub fn traffic(&self) -> Traffic {
         self.proxies.values().flatten().map(Proxy::traffic).sum()

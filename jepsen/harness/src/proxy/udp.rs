@@ -22,6 +22,8 @@ use super::Traffic;
 
 /// Size of the buffer for a packet. It is larger than any UDP packet.
 const PACKET_BYTES_MAX: usize = 65_536;
+/// Size of the headers of IPv4 and UDP.
+const HEADER_BYTES: u64 = 28;
 /// Largest number of senders. When another one comes, the one that was idle longest is dropped.
 const SENDERS_MAX: usize = 64;
 /// Largest number of delayed packets in one direction. Further packets are lost, as in a full router.
@@ -41,11 +43,14 @@ struct State {
     delay_micros: AtomicU64,
     passed: AtomicU64,
     dropped: AtomicU64,
+    /// Size of all packets, with their headers.
+    bytes: AtomicU64,
 }
 
 impl State {
     /// Counts a packet. Returns true if the packet may pass.
-    fn passes(&self) -> bool {
+    fn passes(&self, len: usize) -> bool {
+        self.bytes.fetch_add(len as u64 + HEADER_BYTES, Ordering::Relaxed);
         let cut = self.cut.load(Ordering::Relaxed);
         let counter = if cut { &self.dropped } else { &self.passed };
         counter.fetch_add(1, Ordering::Relaxed);
@@ -82,6 +87,7 @@ impl Proxy {
             delay_micros: AtomicU64::new(0),
             passed: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
+            bytes: AtomicU64::new(0),
         });
         state.set_delay(delay);
         let mut tasks = JoinSet::new();
@@ -99,6 +105,10 @@ impl Proxy {
     /// Sets the delay for packets from now on. They do not overtake earlier packets.
     pub fn set_delay(&self, delay: Duration) {
         self.state.set_delay(delay);
+    }
+    /// Returns the size of all packets so far, with the headers of IPv4 and UDP.
+    pub fn bytes(&self) -> u64 {
+        self.state.bytes.load(Ordering::Relaxed)
     }
     /// Returns the number of packets so far.
     pub fn traffic(&self) -> Traffic {
@@ -124,7 +134,7 @@ async fn pass_on(
     loop {
         // An error here is caused by an earlier packet that could not be delivered, because the node is down.
         let Ok((len, sender)) = front.recv_from(&mut packet).await else { continue };
-        if !state.passes() {
+        if !state.passes(len) {
             continue;
         }
         if !ways.contains_key(&sender) {
@@ -165,7 +175,7 @@ async fn bring_back(from: Arc<UdpSocket>, lane: Lane, state: Arc<State>) {
     let mut packet = vec![0; PACKET_BYTES_MAX];
     loop {
         let Ok(len) = from.recv(&mut packet).await else { continue };
-        if state.passes() {
+        if state.passes(len) {
             lane.send(&packet[..len]);
         }
     }
