@@ -17,12 +17,13 @@ const DELAYS: [[u64; 3]; 3] = [[0, 45, 80], [45, 0, 110], [80, 110, 0]];
 const ADAPTING: Duration = Duration::from_secs(3);
 
 /// Returns the least milliseconds until a region can deliver an event of the first one. For the global order, it must also
-/// have heard from all regions, and know that two of them hold the event.
-fn least_ms(order: Order, region: usize) -> u64 {
-    let held = if region == 0 { 2 * DELAYS[0][1] } else { DELAYS[0][region] };
+/// have heard from all regions, and know that a second region holds each earlier event of the first `writers` regions.
+fn least_ms(order: Order, region: usize, writers: usize) -> u64 {
+    let others = DELAYS[region].into_iter().filter(|ms| *ms > 0);
+    let round_trip = others.clone().min().filter(|_| region < writers).map_or(0, |ms| 2 * ms);
     match order {
         Order::Regional => DELAYS[0][region],
-        Order::Global => DELAYS[region].into_iter().fold(held, u64::max),
+        Order::Global => others.fold(round_trip, u64::max),
     }
 }
 
@@ -39,7 +40,7 @@ pub(super) async fn measure(args: &DistanceArgs) -> anyhow::Result<()> {
         let started = Instant::now();
         let mut readers = Vec::new();
         for order in [Order::Regional, Order::Global] {
-            for region in (0..3).filter(|region| least_ms(order, *region) > 0) {
+            for region in (0..3).filter(|region| least_ms(order, *region, writers) > 0) {
                 let (arrivals, ready) =
                     subscribe(&running.target.client(region)?, order, started, count);
                 ready.await.context("a subscriber has ended")?;
@@ -51,8 +52,10 @@ pub(super) async fn measure(args: &DistanceArgs) -> anyhow::Result<()> {
         )
         .await?;
         for (order, region, arrivals) in readers {
-            let (ms, least) =
-                (arrivals.await??.value_at_quantile(0.5) as f64 / 1e3, least_ms(order, region));
+            let (ms, least) = (
+                arrivals.await??.value_at_quantile(0.5) as f64 / 1e3,
+                least_ms(order, region, writers),
+            );
             let figure = format!("median delivery in region {region}, {order:?} order, {load}");
             print_row(&figure, ms / least as f64, &format!("{ms:.0} and {least} ms"));
         }

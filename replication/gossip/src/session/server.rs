@@ -126,6 +126,8 @@ pub struct Server {
     whole_at: Option<Instant>,
     due_at: Option<Instant>,
     report_at: Option<Instant>,
+    /// Time before which no change of the log causes a report.
+    deferred_until: Option<Instant>,
     told: Told,
     actions: VecDeque<Action>,
 }
@@ -150,6 +152,7 @@ impl Server {
             whole_at: None,
             due_at: None,
             report_at: None,
+            deferred_until: None,
             told: Told::default(),
             actions,
         }
@@ -255,7 +258,7 @@ impl Server {
         self.wants.values_mut().for_each(|flow| flow.stale = true);
         if let (Some(reported_at), Some(report_at)) = (self.reported_at, self.report_at) {
             let soon = (reported_at + self.tuning.digest_gap).max(now);
-            self.report_at = Some(report_at.min(soon));
+            self.report_at = Some(report_at.min(soon)).max(self.deferred_until);
         }
     }
 
@@ -374,8 +377,9 @@ impl Server {
     fn defer_report(&mut self, now: Instant, bundle: &Bundle) {
         self.told.note_bundle(bundle);
         let gap = self.tuning.digest_gap;
-        let until = self.due_at.map(|due_at| (now + gap).min(due_at + DEFERRED_GAPS * gap));
-        self.report_at = self.report_at.max(until);
+        self.deferred_until =
+            self.due_at.map(|due_at| (now + gap).min(due_at + DEFERRED_GAPS * gap));
+        self.report_at = self.report_at.max(self.deferred_until);
     }
 
     fn report_patience(&self) -> Duration {

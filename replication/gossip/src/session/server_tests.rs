@@ -234,6 +234,8 @@ fn own_bundles_take_the_place_of_reports_but_not_for_long() {
         case.give(Input::Changed);
         case.read(1, std::slice::from_ref(bundle), seq);
         case.read(1, &[], seq);
+        case.give(Input::Changed);
+        case.read(1, &[], seq);
         reported.extend(case.sent.pop().map(|_| seq));
     }
     assert_eq!(reported, [25]);
