@@ -89,6 +89,8 @@ struct Progress {
     copied: Option<Copied>,
     /// True if the last turn has left work for the archive. The next one follows at once, and does not patrol.
     is_behind: bool,
+    /// True if the last plan found more old segments than one manifest takes.
+    had_backlog: bool,
 }
 
 pub(in crate::shard) struct Purging {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::copy::{Copying, Thinning, Written};
-use super::plan::{Candidate, Plan};
+use super::plan::{BATCH_PARTS, Candidate, Plan};
 use super::ripe::may_purge;
 use super::survey::unsampled;
 use super::{CATCH_UP_WITHIN, Purging, Skipped};
@@ -373,6 +373,10 @@ impl Purging {
         let state = Arc::clone(&self.machine.state);
         let parts = state.store().kept_parts();
         let ends = self.due_segments(archive).await?;
+        // Each sample of an archived part is a request. They wait until a backlog of segments has moved.
+        let has_backlog = ends.len() as u64 > BATCH_PARTS;
+        let may_sample =
+            !std::mem::replace(&mut self.progress.had_backlog, has_backlog) && !has_backlog;
         let ripe_ms = self.ripe_before_ms();
         let mut ripe =
             Vec::from_iter(parts.iter().filter(|part| is_before(part.stamp(), ripe_ms)).cloned());
@@ -384,7 +388,9 @@ impl Purging {
         {
             let thinning = async {
                 ripe.retain(|part| !state.store().is_lost(part));
-                self.sample(ripe, &[], &known).await?;
+                if may_sample {
+                    self.sample(ripe, &[], &known).await?;
+                }
                 let candidates = self.candidates(archive, found, waste, &parts, &ends, true);
                 let Some(plan) = Plan::of_archive(candidates, self.limits()) else {
                     return Ok(None);

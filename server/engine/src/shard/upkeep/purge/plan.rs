@@ -10,7 +10,7 @@ const BASE_SHARE: u64 = 4;
 /// A part with at most one byte in so many of a full one joins any new neighbour.
 const TINY_SHARE: u64 = 64;
 /// Number of full parts after which a manifest takes no further new history, and no further rewrites.
-const BATCH_PARTS: u64 = 16;
+pub(super) const BATCH_PARTS: u64 = 16;
 
 /// Estimate for a part or a segment, or for several in a row. Sizes are without compression.
 #[derive(Debug, Clone, Default, PartialEq)]
