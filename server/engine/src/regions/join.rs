@@ -111,7 +111,8 @@ impl Procedure<'_> {
         }
         if !holds.covers(&self.shard.state().store().purged()) {
             return Some(format!(
-                "{} begins from a snapshot, and does not have all of it yet (`anabranch status` there shows any problem)",
+                "{} begins from a snapshot, and does not have all of it yet (`anabranch status` there shows any problem; it has no \
+                 users yet, so pass its own certificate with --cert and --key)",
                 self.region
             ));
         }
