@@ -23,7 +23,7 @@ use crate::frame::{Frame, Hello, Report, WantId};
 /// Most blocks from the oldest unacknowledged one to the newest, both included.
 pub const BLOCKS_UNDER_WAY: u64 = 4;
 
-/// Number of [gaps](Tuning::digest_gap) for which the server's own bundles may take the place of a report.
+/// Number of [gaps](Tuning::digest_gap) for which the server's own bundles may delay a report.
 const DEFERRED_GAPS: u32 = 10;
 
 /// Request to read more of an origin.
@@ -284,10 +284,8 @@ impl Server {
                 {
                     flow.mode = Mode::CatchUp;
                 }
-                if let Some(own) =
-                    bundles.last().filter(|it| Some(it.origin()) == self.ours.origin.as_ref())
-                {
-                    self.defer_report(now, own);
+                if Some(&flow.origin) == self.ours.origin.as_ref() {
+                    self.defer_report(now);
                 }
                 let send = |bundle: Bundle| {
                     let mut signed = Vec::with_capacity(bundle.signed_len());
@@ -373,9 +371,8 @@ impl Server {
         self.report_at = Some(now + self.tuning.heartbeat);
     }
 
-    /// Lets the next report wait, because a bundle of this log says as much.
-    fn defer_report(&mut self, now: Instant, bundle: &Bundle) {
-        self.told.note_bundle(bundle);
+    /// Lets the next report wait, because a bundle of this log is a digest too (ADR 0005).
+    fn defer_report(&mut self, now: Instant) {
         let gap = self.tuning.digest_gap;
         self.deferred_until =
             self.due_at.map(|due_at| (now + gap).min(due_at + DEFERRED_GAPS * gap));

@@ -220,7 +220,7 @@ fn between_heartbeats_a_report_has_only_the_news_that_the_puller_does_not_hear_e
 }
 
 #[test]
-fn own_bundles_take_the_place_of_reports_but_not_for_long() {
+fn own_bundles_delay_reports_but_not_for_long() {
     let mut case = Case::connected();
     case.want(1, "eu", 1);
     case.read(1, &[], 0);
@@ -228,8 +228,7 @@ fn own_bundles_take_the_place_of_reports_but_not_for_long() {
     let mut reported = Vec::new();
     for (bundle, seq) in bundles.iter().zip(1..) {
         case.now += 4 * MS;
-        // An import has raised the stamp after each bundle but the last.
-        case.report.digests[0] = digest("eu", bundle.stamp().0 + u64::from(seq < 26), seq);
+        case.report.digests[0] = digest("eu", bundle.stamp().0, seq);
         case.sent.clear();
         case.give(Input::Changed);
         case.read(1, std::slice::from_ref(bundle), seq);
@@ -240,7 +239,7 @@ fn own_bundles_take_the_place_of_reports_but_not_for_long() {
     }
     assert_eq!(reported, [25]);
     assert_eq!(case.elapse(10 * MS), [Action::Report]);
-    assert_eq!(case.sent, [], "the last bundle has said it all");
+    assert_eq!(case.sent[0].digests, case.report.digests[..1]);
 }
 
 #[test]

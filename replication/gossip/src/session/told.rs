@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::{Bundle, Digest, Origin, Seq};
+use anabranch_core::{Digest, Origin, Seq};
 
 use crate::frame::Report;
 
@@ -14,16 +14,6 @@ pub(super) struct Told {
 }
 
 impl Told {
-    /// Notes a bundle of the server's own origin. It is a digest too (ADR 0005).
-    pub(super) fn note_bundle(&mut self, bundle: &Bundle) {
-        let mut frontier = bundle.header().context.clone();
-        frontier.advance(bundle.origin(), bundle.last());
-        let digest = Digest::new(bundle.origin().clone(), bundle.stamp(), frontier);
-        if !self.has(&digest) {
-            self.digests.insert(digest.origin.clone(), digest);
-        }
-    }
-
     /// Notes a report that is sent.
     pub(super) fn note(&mut self, report: &Report) {
         self.digests.extend(report.digests.iter().map(|it| (it.origin.clone(), it.clone())));

@@ -39,6 +39,8 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// Silence after which a region may be given up.
 const ALIVE_WITHIN: Duration = Duration::from_secs(3);
+/// Time that the last word of a region may take through a neighbour, which relays it with a heartbeat.
+const RELAYED_WITHIN: Duration = Duration::from_millis(1_500);
 
 /// Part that an operator wants a region to have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -195,11 +197,13 @@ impl Procedure<'_> {
 
     /// Gives the region time for a sign of life. A leader that was just elected has not heard any region yet.
     async fn listen(&self) -> Result<(), ChangeError> {
-        self.pause(
-            ALIVE_WITHIN,
-            format!("it takes {ALIVE_WITHIN:?} to see if {} is silent", self.region),
-        )
-        .await
+        let problem = format!("it takes {ALIVE_WITHIN:?} to see if {} is silent", self.region);
+        self.pause(ALIVE_WITHIN, problem.clone()).await?;
+        let silent = self.look(|state, links| Some(links.to_member(state, self.region)?.silent));
+        match silent.and_then(|silent| ALIVE_WITHIN.checked_sub(silent)) {
+            Some(left) if left <= RELAYED_WITHIN => self.pause(left, problem).await,
+            _ => Ok(()),
+        }
     }
 
     /// Makes a pause, or fails with the problem if the time is up.
