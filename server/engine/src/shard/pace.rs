@@ -11,7 +11,7 @@ use anabranch_core::sequencer::UNDER_WAY;
 
 /// Shortest time between two samples.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
-/// Largest number of samples. The oldest one stands for all earlier times.
+/// Largest number of samples. Before the oldest one, the stamps are taken to have kept pace.
 const SAMPLES_MAX: usize = 3600;
 
 /// Samples of the log's last stamp, as this process has seen it.
@@ -41,10 +41,12 @@ impl Pace {
     pub(super) fn age(&self, now: Duration, now_ms: u64, ago: Duration) -> Duration {
         let sent = now.saturating_sub(ago.saturating_add(UNDER_WAY));
         let after = self.samples.partition_point(|(at, _)| *at <= sent);
-        let Some((_, then)) = self.samples.get(after.saturating_sub(1)) else { return ago };
+        let Some((at, then)) = self.samples.get(after.saturating_sub(1)) else { return ago };
         let since = Duration::from_millis(now_ms.saturating_sub(then.unix_ms()));
+        // The stamps rose before the oldest sample too.
+        let before = ago.saturating_add(UNDER_WAY).saturating_sub(now.saturating_sub(*at));
         // The sequencer adds this time again.
-        ago.max(since.saturating_sub(UNDER_WAY))
+        ago.max(since.saturating_add(before).saturating_sub(UNDER_WAY))
     }
 }
 
@@ -90,9 +92,9 @@ mod tests {
     }
 
     #[test]
-    fn a_request_from_before_the_start_is_no_younger_than_the_log_was_then() {
+    fn a_request_from_before_the_start_is_that_much_older_than_the_log_was_then() {
         let pace = seen([110, HOUR]);
-        assert_eq!(HOUR - age(&pace, 1, HOUR, 10) - UNDER_WAY.as_secs(), 110);
+        assert_eq!(HOUR - age(&pace, 1, HOUR, 10), 101);
     }
 
     #[test]
