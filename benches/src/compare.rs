@@ -22,6 +22,7 @@ mod loss;
 mod nats;
 mod peer;
 mod postgres;
+pub mod protocols;
 mod redis;
 mod report;
 mod servers;

@@ -40,6 +40,8 @@ enum What {
     Growth(growth::GrowthArgs),
     /// Measures what several regions cost: traffic, CPU and the delay of the global order.
     Distance(distance::DistanceArgs),
+    /// Measures what plain gRPC and the protocols of KurrentDB and Kafka cost beside the Rust client.
+    Protocols(compare::protocols::ProtocolsArgs),
     /// Measures the cost of TLS, of a user with permissions, and of encryption at rest.
     Security(security::SecurityArgs),
     /// Measures consumer groups: their rate beside NATS and Redis, idle groups, and the death of the leader.
@@ -81,6 +83,7 @@ fn main() -> anyhow::Result<()> {
             What::Ageing(args) => ageing::run(&args).await,
             What::Growth(args) => growth::run(&args).await,
             What::Distance(args) => distance::run(&args).await,
+            What::Protocols(args) => compare::protocols::run(&args).await,
             What::Security(args) => security::run(&args).await,
             What::Away(args) => absence::away(&args).await,
             What::Backup(args) => backup::run(&args).await,

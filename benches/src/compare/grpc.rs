@@ -8,6 +8,8 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 
+use crate::target::Target;
+
 /// Largest size of an answer. Pages of a replay are larger than the default of 4 MiB.
 const ANSWER_MAX: usize = 256 << 20;
 
@@ -25,6 +27,16 @@ pub async fn connect(ports: &[u16]) -> anyhow::Result<Channel> {
         }
     }
     Err(last.context("no port is given")?.into())
+}
+
+/// Opens a new connection to the leader of Anabranch's first region.
+///
+/// # Errors
+/// The region has no leader, or it does not answer.
+pub async fn connect_to_leader(target: &Target) -> anyhow::Result<Channel> {
+    let status = target.client(0)?.status().await?;
+    let (_, port) = status.leader_address.rsplit_once(':').context("no node is the leader")?;
+    connect(&[port.parse()?]).await
 }
 
 /// Sends one request and returns its answer.

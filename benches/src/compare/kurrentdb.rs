@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::grpc::connect;
+use super::grpc::connect_to_leader;
 use super::peer::{LAG_STREAM, Peer, Running, Subscriber};
 use crate::target::Target;
 use crate::writers::Writer;
@@ -42,21 +42,32 @@ impl Peer for KurrentDbProtocol {
 
 struct Node(Target);
 
-impl Node {
-    async fn streams(&self) -> anyhow::Result<StreamsClient<Channel>> {
-        let status = self.0.client(0)?.status().await?;
-        let (_, port) = status.leader_address.rsplit_once(':').context("no node is the leader")?;
-        Ok(StreamsClient::new(connect(&[port.parse()?]).await?))
-    }
+async fn streams(target: &Target) -> anyhow::Result<StreamsClient<Channel>> {
+    Ok(StreamsClient::new(connect_to_leader(target).await?))
+}
 
-    async fn read(&self, options: Options) -> anyhow::Result<Streaming<wire::ReadResponse>> {
-        Ok(self
-            .streams()
-            .await?
-            .read(wire::ReadRequest { options: Some(options) })
-            .await?
-            .into_inner())
+async fn read(target: &Target, options: Options) -> anyhow::Result<Streaming<wire::ReadResponse>> {
+    let request = wire::ReadRequest { options: Some(options) };
+    Ok(streams(target).await?.read(request).await?.into_inner())
+}
+
+/// Returns a writer with its own connection.
+pub(super) async fn writer(target: &Target) -> anyhow::Result<Box<dyn Writer>> {
+    let (asks, mut asked) = mpsc::channel(1);
+    let requests = stream::poll_fn(move |cx| asked.poll_recv(cx));
+    let answers = streams(target).await?.batch_append(requests).await?.into_inner();
+    Ok(Box::new(Batches { asks, answers, writer: rand::random(), ids: 0 }))
+}
+
+/// Reads `$all`. Returns the number of events.
+pub(super) async fn replay(target: &Target) -> anyhow::Result<u64> {
+    let all = Options { all: Some(Default::default()), ..Options::default() };
+    let mut responses = read(target, all).await?;
+    let mut events = 0;
+    while let Some(response) = responses.message().await? {
+        events += u64::from(matches!(response.content, Some(Content::Event(_))));
     }
+    Ok(events)
 }
 
 #[async_trait]
@@ -65,23 +76,10 @@ impl Running for Node {
         self.0.pids()
     }
     async fn writer(&self) -> anyhow::Result<Box<dyn Writer>> {
-        let (asks, mut asked) = mpsc::channel(1);
-        let answers = self
-            .streams()
-            .await?
-            .batch_append(stream::poll_fn(move |cx| asked.poll_recv(cx)))
-            .await?
-            .into_inner();
-        Ok(Box::new(Batches { asks, answers, writer: rand::random(), ids: 0 }))
+        writer(&self.0).await
     }
     async fn replay(&self) -> anyhow::Result<u64> {
-        let mut responses =
-            self.read(Options { all: Some(Default::default()), ..Options::default() }).await?;
-        let mut events = 0;
-        while let Some(response) = responses.message().await? {
-            events += u64::from(matches!(response.content, Some(Content::Event(_))));
-        }
-        Ok(events)
+        replay(&self.0).await
     }
     async fn subscriber(&self) -> anyhow::Result<Box<dyn Subscriber>> {
         let stream = Some(wire::StreamStart {
@@ -89,10 +87,8 @@ impl Running for Node {
             end: Some(Empty {}),
             ..Default::default()
         });
-        Ok(Box::new(
-            self.read(Options { stream, subscription: Some(Empty {}), ..Options::default() })
-                .await?,
-        ))
+        let options = Options { stream, subscription: Some(Empty {}), ..Options::default() };
+        Ok(Box::new(read(&self.0, options).await?))
     }
 }
 
