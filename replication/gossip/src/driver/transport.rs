@@ -9,7 +9,8 @@ use quinn::congestion::BbrConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{
-    ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TimeSource, TransportConfig, VarInt,
+    AckFrequencyConfig, ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TimeSource,
+    TransportConfig, VarInt,
 };
 use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid};
 use rand::rngs::SmallRng;
@@ -30,6 +31,9 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Receive window of a puller's connection. The session's own stream and every block may each fill a
 /// window while the importer takes nothing. One more window is left for answers, so they do not wait.
 const PULLER_WINDOW_BYTES: u32 = (2 + BLOCKS_UNDER_WAY as u32) * STREAM_WINDOW_BYTES;
+/// Packets that the other side may leave unacknowledged, for up to 25 ms. An acknowledgement has a quarter of the bytes of a
+/// packet with one event.
+const UNACKNOWLEDGED_PACKETS: u32 = 9;
 /// Buffer for waiting datagrams, in each direction. They are questions for the time, of a few bytes
 /// each. If the buffer is full, the oldest are dropped.
 const DATAGRAM_BYTES: usize = 4 * 1024;
@@ -170,8 +174,11 @@ pub(super) fn client_config(tls: &TlsIdentity) -> Result<ClientConfig, StartErro
 /// Returns the settings for both sides. Uses BBR, because between regions a lost packet rarely means a
 /// full queue.
 fn transport(window_bytes: u32) -> TransportConfig {
+    let mut acks = AckFrequencyConfig::default();
+    acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS));
     let mut transport = TransportConfig::default();
     transport
+        .ack_frequency_config(Some(acks))
         .congestion_controller_factory(Arc::new(BbrConfig::default()))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))))
