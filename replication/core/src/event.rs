@@ -8,12 +8,14 @@ mod id;
 mod label;
 mod placeholder;
 mod request;
+mod spare;
 
 pub use holders::{Holders, InvalidHolders};
 pub use id::EventId;
 pub use label::{Labels, SaltSeed};
 pub use placeholder::{WITHHELD, placeholder_json};
 pub use request::{ContentHash, ProducerTag, Request, RequestRef};
+pub use spare::Spare;
 
 use std::collections::BTreeMap;
 
@@ -333,6 +335,17 @@ fn pairs<'a>(metadata: &'a [u8]) -> impl Iterator<Item = (&'a str, &'a str)> + u
         let mut text = |what| reader.text(what).expect(READ_BEFORE);
         (text("metadata key"), text("metadata value"))
     })
+}
+
+/// Returns `of_stream`, but calls it only once for neighbours with the same stream.
+pub(crate) fn once_for_neighbours<'a, T: Copy>(
+    of_stream: impl Fn(&str) -> T,
+) -> impl FnMut(&'a str) -> T {
+    let mut last = None;
+    move |stream| match last {
+        Some((known, value)) if known == stream => value,
+        _ => last.insert((stream, of_stream(stream))).1,
+    }
 }
 
 /// Returns the category of a stream: the part of its name before the first `-`, or the whole name.

@@ -795,6 +795,10 @@ impl Region {
     pub fn remembered(&self) -> Remembered {
         self.requests.remembered()
     }
+    /// Returns the seconds since 1970 in which the remembered requests are stamped, in rising order. Looks at all requests.
+    pub fn busy_seconds(&self) -> Vec<u64> {
+        self.requests.busy_seconds()
+    }
     /// Limits the memory for requests to `bytes`, instead of [`REMEMBERED_BYTES`]. Only simulations
     /// use this. Every node of a region must set the same limit before it applies any command.
     pub fn remember_at_most(&mut self, bytes: usize) {

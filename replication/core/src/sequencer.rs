@@ -269,11 +269,7 @@ impl Sequencer {
             self.overlay.epochs.insert(tag.id, (tag.epoch, ticket));
             draft.way.tags.push(tag);
         }
-        for (stream, id) in submission.request.ids() {
-            let name = self.overlay.name(stream, id);
-            self.overlay.ids.insert(name, (ticket, Arc::clone(&receipt)));
-            draft.way.ids.push(name);
-        }
+        self.overlay.remember_ids(&submission.request, &receipt, &mut draft.way);
         draft.requests.push(submission.request);
         Verdict::Sequenced { ticket, receipt }
     }

@@ -30,6 +30,8 @@ pub(super) const FRAME_BYTES: usize = 12;
 /// other retry keys.
 const PART_RECORDS: usize = 4096;
 const PART_BYTES: usize = Limits::DEFAULT.payload_bytes - HEAD_BYTES;
+/// Headers as they are sent, if there are none.
+pub(super) const NO_HEADERS: &[u8] = &[0];
 /// Bits of the attributes.
 const COMPRESSION: i16 = 0b111;
 const APPEND_TIME: i16 = 1 << 3;
@@ -263,19 +265,22 @@ fn snappy(mut bytes: Bytes, limit: usize, plain: &mut Vec<u8>) -> io::Result<usi
 
 impl Record {
     fn decode(body: &mut Bytes, first_time: i64) -> Read<Self> {
-        let mut bytes = field(body)?.unwrap_or_default();
+        let mut rest = &body[..];
+        let mut bytes = field(&mut rest)?.unwrap_or_default();
         let _attributes = bytes.try_get_i8()?;
         let timestamp = first_time.wrapping_add(signed(&mut bytes)?);
         let _offset = signed(&mut bytes)?;
-        let key = field(&mut bytes)?;
-        let value = field(&mut bytes)?;
-        check_headers(bytes.clone())?;
-        Ok(Self { timestamp, key, value, headers: bytes })
+        let key = field(&mut bytes)?.map(|key| body.slice_ref(key));
+        let value = field(&mut bytes)?.map(|value| body.slice_ref(value));
+        check_headers(bytes)?;
+        let headers = if bytes == NO_HEADERS { NO_HEADERS.into() } else { body.slice_ref(bytes) };
+        body.advance(body.len() - rest.len());
+        Ok(Self { timestamp, key, value, headers })
     }
 }
 
 /// Refuses headers that would break the consumers.
-pub(super) fn check_headers(mut bytes: Bytes) -> Read<()> {
+pub(super) fn check_headers(mut bytes: &[u8]) -> Read<()> {
     let count = signed(&mut bytes)?;
     for _ in 0..count {
         field(&mut bytes)?.ok_or(Broken::Malformed("a header has no name"))?;
@@ -289,11 +294,13 @@ pub(super) fn check_headers(mut bytes: Bytes) -> Read<()> {
 }
 
 /// Calls `each` with the name and the value of every header that begins with `$`. A null value is passed as an empty one.
-pub(super) fn store_headers(bytes: &Bytes, mut each: impl FnMut(Bytes, Bytes)) -> Read<()> {
+pub(super) fn store_headers<'a>(
+    mut bytes: &'a [u8],
+    mut each: impl FnMut(&'a [u8], &'a [u8]),
+) -> Read<()> {
     if !bytes.contains(&b'$') {
         return Ok(());
     }
-    let mut bytes = bytes.clone();
     for _ in 0..signed(&mut bytes)? {
         let name = field(&mut bytes)?.unwrap_or_default();
         let value = field(&mut bytes)?.unwrap_or_default();
@@ -315,13 +322,14 @@ pub(super) fn headers(pairs: &[(&str, &str)]) -> Vec<u8> {
     out
 }
 
-fn signed(bytes: &mut Bytes) -> Read<i64> {
+fn signed(bytes: &mut impl Buf) -> Read<i64> {
     let zigzag = varint(bytes)?;
     Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }
 
-fn field(bytes: &mut Bytes) -> Read<Option<Bytes>> {
-    usize::try_from(signed(bytes)?).ok().map(|length| take(bytes, length)).transpose()
+fn field<'a>(bytes: &mut &'a [u8]) -> Read<Option<&'a [u8]>> {
+    let Ok(length) = usize::try_from(signed(bytes)?) else { return Ok(None) };
+    bytes.split_off(..length).map(Some).ok_or(Broken::Malformed("it ends early"))
 }
 
 fn zigzag(value: i64) -> u64 {

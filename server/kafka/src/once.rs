@@ -21,7 +21,7 @@ use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::stamp::EPOCH_UNIX_MS;
 use anabranch_core::{Event, Refusal, Stamp};
 use anabranch_engine::gateway::read::has_other_payload;
-use anabranch_engine::gateway::{Append, AppendError, Call, Doubt, Gateway};
+use anabranch_engine::gateway::{Append, AppendError, Call, Doubt, Gateway, SpareAppend};
 use anabranch_engine::shard::ShardState;
 use anabranch_log::index::Direction;
 use anabranch_log::store::{Store, StoreError};
@@ -160,16 +160,17 @@ impl Writer<'_> {
         mut submission: Submission,
     ) -> Result<Written, AppendError> {
         submission.request.producer = Some(retry.tag);
-        let batch = Append::from(submission);
-        let stream = &batch.submission.request.events[0].stream;
+        let mut aged = Append::from(submission);
+        let spare = SpareAppend::of(&mut aged);
         let mut since = retry.since;
         loop {
-            let mut aged = batch.clone();
             aged.submission.first_sent = Some(since.map_or(Duration::MAX, |at| at.elapsed()));
             let forgotten = match self.append(aged).await {
                 Err(forgotten @ AppendError::Forgotten { .. }) => forgotten,
                 outcome => return outcome,
             };
+            let batch = spare.append();
+            let stream = &batch.submission.request.events[0].stream;
             let is_used = self.state().region(|region| region.has_written(retry.tag)) == Some(true);
             let end = match self.find(retry, &batch).await? {
                 Ok(written) => return Ok(written),
@@ -195,6 +196,7 @@ impl Writer<'_> {
             if let Ok(written) = self.find(retry, &batch).await? {
                 return Ok(written);
             }
+            aged = batch;
         }
     }
 

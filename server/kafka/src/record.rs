@@ -15,16 +15,13 @@ use anabranch_core::{Bundle, Dot, Event, EventId, EventRef};
 use anabranch_log::store::PlacedEvent;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 
-use super::batch::{self, Batch, Record, Shown};
+use super::batch::{self, Batch, NO_HEADERS, Record, Shown};
 use super::wire::Fault;
 
 const HEADERS: &str = "headers-base64";
 /// Mark of a record whose timestamp is that of its append.
 pub(super) const APPEND_TIME: &str = "append-time";
-/// Headers as they are sent, if there are none.
-const NO_HEADERS: &[u8] = &[0];
 
 /// Returns the events for records of a partition.
 pub(super) fn events_of(stream: &str, records: Vec<Record>) -> Vec<Event> {
@@ -52,28 +49,24 @@ pub(super) fn events_with_subjects(
     let with_subject = |record: Record| {
         let mut subject = None;
         batch::store_headers(&record.headers, |name, value| {
-            if name == SUBJECT {
-                subject = Some(value);
+            if name == SUBJECT.as_bytes() {
+                subject = Some(String::from_utf8_lossy(value).into_owned());
             }
         })?;
         let mut event = event_of(stream, record);
-        if let Some(subject) = subject {
-            event
-                .metadata
-                .insert(SUBJECT.to_owned(), String::from_utf8_lossy(&subject).into_owned());
-        }
+        event.metadata.extend(subject.map(|subject| (SUBJECT.to_owned(), subject)));
         Ok(event)
     };
     records.into_iter().map(with_subject).collect()
 }
 
 /// Returns the metadata for the headers that are tags. The gateway checks it, and one tag too many is enough for that.
-fn tags_in(headers: &Bytes) -> BTreeMap<String, String> {
+fn tags_in(headers: &[u8]) -> BTreeMap<String, String> {
     let mut tags = BTreeMap::new();
     // The headers were checked when their record was read.
     let _ = batch::store_headers(headers, |name, value| {
         if name.starts_with(TAG_PREFIX.as_bytes()) && value.is_empty() && tags.len() <= EVENT_TAGS {
-            tags.insert(String::from_utf8_lossy(&name).into_owned(), String::new());
+            tags.insert(String::from_utf8_lossy(name).into_owned(), String::new());
         }
     });
     tags
@@ -160,9 +153,9 @@ fn as_produced<'a>(
             BINARY_KEY => record.key = Some(STANDARD.decode(text).ok()?.into()),
             TIME_KEY => record.timestamp = parse_time(text)?.cast_signed(),
             HEADERS => {
-                let headers = Bytes::from(STANDARD.decode(text).ok()?);
-                batch::check_headers(headers.clone()).ok()?;
-                record.headers = Cow::Owned(headers.into());
+                let headers = STANDARD.decode(text).ok()?;
+                batch::check_headers(&headers).ok()?;
+                record.headers = Cow::Owned(headers);
             }
             NO_VALUE => record.value = None,
             APPEND_TIME => record.is_append_time = true,

@@ -119,7 +119,7 @@ fn records_come_back_from_the_log_byte_for_byte() {
     forged.metadata.insert("headers-base64".to_owned(), "BA==".to_owned());
     let read = fetched([events, vec![forged]].concat());
     assert_eq!(read[..4], records());
-    assert!(batch::check_headers(read[4].headers.clone()).is_ok(), "no event may break a consumer");
+    assert!(batch::check_headers(&read[4].headers).is_ok(), "no event may break a consumer");
 }
 
 #[test]

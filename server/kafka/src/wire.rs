@@ -229,7 +229,7 @@ pub(super) fn take(bytes: &mut Bytes, length: usize) -> Read<Bytes> {
     }
 }
 
-pub(super) fn varint(bytes: &mut Bytes) -> Read<u64> {
+pub(super) fn varint(bytes: &mut impl Buf) -> Read<u64> {
     let mut value = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = bytes.try_get_u8()?;

@@ -2,6 +2,7 @@
 //!
 //! Their metadata is bytes, and ours is pairs of text. So the bytes travel under one key, and come back unchanged.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use anabranch_base::utc::parse_date_ms;
@@ -17,7 +18,6 @@ use anabranch_proto::kurrentdb::{self as wire, uuid::Halves};
 use anabranch_proto::v1;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use serde_json::value::RawValue;
 use tonic::Status;
 
@@ -27,9 +27,9 @@ use super::marker::DELETES;
 use super::{subject, tags, withheld};
 
 /// Keys of the facts that KurrentDB keeps with each event. The content type is also a key of our metadata.
-const TYPE: &str = "type";
-const CONTENT_TYPE: &str = "content-type";
-const CREATED: &str = "created";
+pub(super) const TYPE: &str = "type";
+pub(super) const CONTENT_TYPE: &str = "content-type";
+pub(super) const CREATED: &str = "created";
 /// Keys of our metadata for theirs, if it is text and if it is not.
 pub(super) const METADATA: &str = "kurrentdb-metadata";
 pub(super) const METADATA_BASE64: &str = "kurrentdb-metadata-base64";
@@ -115,24 +115,29 @@ pub(super) fn expectation_of(wire: Option<wire::Expectation>) -> Result<Expectat
 
 /// Returns our metadata for theirs.
 pub(super) fn metadata_of(content_type: String, bytes: &[u8]) -> BTreeMap<String, String> {
-    let kept = match std::str::from_utf8(bytes) {
+    pair_for(bytes).into_iter().chain([(CONTENT_TYPE.to_owned(), content_type)]).collect()
+}
+
+fn pair_for(metadata: &[u8]) -> Option<(String, String)> {
+    match std::str::from_utf8(metadata) {
         Ok("") => None,
         Ok(text) => Some((METADATA.to_owned(), text.to_owned())),
-        Err(_) => Some((METADATA_BASE64.to_owned(), STANDARD.encode(bytes))),
-    };
-    kept.into_iter().chain([(CONTENT_TYPE.to_owned(), content_type)]).collect()
+        Err(_) => Some((METADATA_BASE64.to_owned(), STANDARD.encode(metadata))),
+    }
 }
 
 /// Reads an event that a client appends.
-pub(super) fn new_event(stream: &str, mut new: wire::NewEvent) -> Result<Event, Status> {
-    let content_type = new.system.remove(CONTENT_TYPE).unwrap_or_else(|| BINARY.to_owned());
-    Ok(Event {
-        stream: stream.to_owned(),
-        id: Some(id_of(&new.id.unwrap_or_default())?),
-        kind: new.system.remove(TYPE).ok_or_else(|| missing("type of an event"))?,
-        metadata: metadata_of(content_type, &new.metadata),
-        payload: new.data,
-    })
+pub(super) fn new_event(stream: &str, new: wire::NewEvent) -> Result<Event, Status> {
+    let id = Some(id_of(&new.id.unwrap_or_default())?);
+    let mut metadata = new.system;
+    let kind = metadata.remove(TYPE).ok_or_else(|| missing("type of an event"))?;
+    // Most clients send nothing else, so their map can serve as ours.
+    if metadata.len() != 1 || !metadata.contains_key(CONTENT_TYPE) {
+        let content_type = metadata.remove(CONTENT_TYPE).unwrap_or_else(|| BINARY.to_owned());
+        metadata = metadata_of(content_type, &[]);
+    }
+    metadata.extend(pair_for(&new.metadata));
+    Ok(Event { stream: stream.to_owned(), id, kind, metadata, payload: new.data })
 }
 
 /// Reads an event of a KurrentDB that is imported. It keeps its id and its time.
@@ -149,7 +154,7 @@ pub fn imported(recorded: wire::RecordedEvent) -> Result<Event, Status> {
 }
 
 /// Returns the type that KurrentDB's clients see. They know the store's own events by a `$` in front.
-pub(super) fn type_of<'a>(stream: &str, kind: &'a str) -> std::borrow::Cow<'a, str> {
+pub(super) fn type_of<'a>(stream: &str, kind: &'a str) -> Cow<'a, str> {
     if kind == TOMBSTONED {
         STREAM_DELETED.into()
     } else if stream.starts_with('$') && !kind.starts_with('$') {
@@ -175,17 +180,61 @@ pub(super) fn dot_in(event: &v1::RecordedEvent) -> Option<Dot> {
     event.dot.clone()?.try_into().ok()
 }
 
+pub(super) fn created(unix_ms: u64) -> String {
+    unix_ms.saturating_mul(TICKS_PER_MS).to_string()
+}
+
 pub(super) fn system(kind: String, content_type: String, unix_ms: u64) -> BTreeMap<String, String> {
-    let created = unix_ms.saturating_mul(TICKS_PER_MS).to_string();
     [
         (TYPE.to_owned(), kind),
         (CONTENT_TYPE.to_owned(), content_type),
-        (CREATED.to_owned(), created),
+        (CREATED.to_owned(), created(unix_ms)),
     ]
     .into()
 }
 
-/// Writes an event at `position`. The pairs of an event from our own API become a JSON object.
+/// Facts that KurrentDB keeps with an event, as our metadata has them.
+pub(super) struct Facts<'a> {
+    pub(super) unix_ms: u64,
+    pub(super) content_type: &'a str,
+    /// The pairs of an event from our own API become a JSON object.
+    pub(super) metadata: Cow<'a, [u8]>,
+}
+
+impl<'a> Facts<'a> {
+    /// Reads the metadata of an event that was appended at `unix_ms`.
+    pub(super) fn of(
+        pairs: impl Iterator<Item = (&'a str, &'a str)>,
+        payload: &[u8],
+        mut unix_ms: u64,
+    ) -> Self {
+        let mut content_type = None;
+        let mut text = None;
+        let mut rest = BTreeMap::new();
+        for (key, value) in pairs {
+            match key {
+                TIME_KEY => unix_ms = parse_date_ms(value).unwrap_or(unix_ms),
+                CONTENT_TYPE => content_type = Some(value),
+                METADATA => text = Some(value.as_bytes().into()),
+                IMPORTED_FROM | RECOVERED_KEY | PIN | DELETES | TRACEPARENT => {}
+                _ => rest.extend([(key, value)]),
+            }
+        }
+        let content_type = content_type.unwrap_or_else(|| {
+            let is_json = serde_json::from_slice::<serde::de::IgnoredAny>(payload).is_ok();
+            if is_json { JSON } else { BINARY }
+        });
+        let binary = rest.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
+        let metadata = match binary.map(Cow::Owned).or(text) {
+            Some(bytes) => bytes,
+            None if rest.is_empty() => Cow::default(),
+            None => serde_json::to_vec(&rest).expect("pairs of text have a JSON form").into(),
+        };
+        Self { unix_ms, content_type, metadata }
+    }
+}
+
+/// Writes an event at `position`.
 pub(super) fn recorded(
     mut event: v1::RecordedEvent,
     position: u64,
@@ -204,31 +253,16 @@ pub(super) fn recorded(
         // It describes the original payload.
         pairs.remove(CONTENT_TYPE);
     }
-    let unix_ms =
-        pairs.remove(TIME_KEY).and_then(|time| parse_date_ms(&time)).unwrap_or(event.unix_ms);
-    let content_type = pairs.remove(CONTENT_TYPE).unwrap_or_else(|| {
-        let is_json = serde_json::from_slice::<serde::de::IgnoredAny>(&event.payload).is_ok();
-        if is_json { JSON } else { BINARY }.to_owned()
-    });
-    pairs.remove(IMPORTED_FROM);
-    pairs.remove(RECOVERED_KEY);
-    pairs.remove(PIN);
-    pairs.remove(DELETES);
-    pairs.remove(TRACEPARENT);
-    let binary = pairs.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
-    let metadata = match binary.or_else(|| pairs.remove(METADATA).map(String::into_bytes)) {
-        Some(bytes) => bytes.into(),
-        None if pairs.is_empty() => Bytes::new(),
-        None => serde_json::to_vec(pairs).expect("pairs of text have a JSON form").into(),
-    };
+    let pairs = pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let facts = Facts::of(pairs, &event.payload, event.unix_ms);
     wire::RecordedEvent {
         id,
         stream: named(event.stream),
         revision: event.revision,
         prepare: position,
         commit: position,
-        system: system(kind, content_type, unix_ms),
-        metadata,
+        system: system(kind, facts.content_type.to_owned(), facts.unix_ms),
+        metadata: facts.metadata.into_owned().into(),
         data: event.payload,
     }
 }

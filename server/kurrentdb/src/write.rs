@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anabranch_api::is_repeat;
 use anabranch_base::admission::Held;
 use anabranch_base::env::blocking;
-use anabranch_core::event::ContentHash;
+use anabranch_core::event::{ContentHash, Spare};
 use anabranch_core::region::{Known, RequestKey};
 use anabranch_core::retention::{DELETED, SETTINGS_PREFIX, settings_of};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::error::{keeps_changing, plain, unreadable};
-use super::event::LINK;
+use super::event::{CONTENT_TYPE, LINK};
 use super::marker::only_markers_follow;
 use super::settings::{Kept, is_soft_deleted, last_kept};
 use super::{KurrentDb, link, subject, tags};
@@ -127,8 +127,10 @@ impl KurrentDb {
 
     /// Adds an event to an append.
     pub(super) fn add(&self, to: &mut Gathered, mut event: Event) -> Result<(), Status> {
-        subject::lift(&event.kind, &mut event.metadata).map_err(Status::invalid_argument)?;
-        tags::lift(&mut event).map_err(Status::invalid_argument)?;
+        if event.metadata.keys().any(|key| key != CONTENT_TYPE) {
+            subject::lift(&event.kind, &mut event.metadata).map_err(Status::invalid_argument)?;
+            tags::lift(&mut event).map_err(Status::invalid_argument)?;
+        }
         let limits = &self.gateway().settings().limits;
         let texts = event.metadata.iter().map(|(key, value)| key.len() + value.len());
         to.bytes +=
@@ -232,12 +234,13 @@ impl KurrentDb {
         &self,
         call: &Call,
         deadline: Instant,
-        events: Vec<Event>,
+        mut events: Vec<Event>,
         checks: Vec<Expectation>,
     ) -> Result<Written, Fault> {
         let mut expectations = self.first_expectations(&checks).await?;
+        let spare = Spare::of(&events);
         loop {
-            let request = Request { producer: None, events: events.clone() };
+            let request = Request { producer: None, events };
             let submission = Submission { expectations, ..request.into() };
             let within = Some(deadline.saturating_duration_since(Instant::now()));
             let failed = match self
@@ -246,10 +249,11 @@ impl KurrentDb {
                 .await
             {
                 Ok(appended) => {
-                    return self.acknowledge(appended, deadline, &events, &checks).await;
+                    return self.acknowledge(appended, deadline, &spare, &checks).await;
                 }
                 Err(failed) => failed,
             };
+            events = spare.events();
             let is_reused = is_repeat(&failed.error);
             match &*failed.error {
                 AppendError::Refused(Refusal::Tombstoned { stream }) => {
@@ -379,7 +383,7 @@ impl KurrentDb {
         &self,
         appended: Appended,
         deadline: Instant,
-        events: &[Event],
+        spare: &Spare,
         checks: &[Expectation],
     ) -> Result<Written, Fault> {
         let Appended { first, events: count, position, revisions, repeated, .. } = appended;
@@ -389,10 +393,11 @@ impl KurrentDb {
         // The sequencer knows a retry by its events alone. With another expected revision, it is a different append.
         if repeated
             && let [Expectation { stream, expected: Expected::Revision(after) }] = checks
-            && only_to(stream, events)
+            && let events = spare.events()
+            && only_to(stream, &events)
             && !self.is_purged_after(*after, count, &revisions).await?
         {
-            if let Some(written) = self.find_written(events, checks).await? {
+            if let Some(written) = self.find_written(&events, checks).await? {
                 return Ok(written);
             }
             self.judge(checks).await?;

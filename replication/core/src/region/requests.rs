@@ -24,7 +24,7 @@ use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::streams::{hash_of, spread};
-use crate::event::{ContentHash, EventId, ProducerTag, category};
+use crate::event::{ContentHash, EventId, ProducerTag, category, once_for_neighbours};
 use crate::id::{Origin, ProducerId, Seq};
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
@@ -241,13 +241,18 @@ impl Slot {
 
 /// Ids of a request's events, by the share that remembers them.
 #[derive(Debug, Default)]
-pub(super) struct Ids {
+pub(super) struct Ids<'a> {
     by_share: BTreeMap<usize, Vec<(StreamKey, EventId)>>,
+    /// Stream of the last id, with its share and its key.
+    last: Option<(&'a str, usize, StreamKey)>,
 }
 
-impl Ids {
-    pub(super) fn add(&mut self, stream: &str, id: EventId) {
-        self.by_share.entry(share_of_ids(stream)).or_default().push((StreamKey::of(stream), id));
+impl<'a> Ids<'a> {
+    pub(super) fn add(&mut self, stream: &'a str, id: EventId) {
+        self.last.take_if(|(last, ..)| *last != stream);
+        let (_, share, key) =
+            *self.last.get_or_insert_with(|| (stream, share_of_ids(stream), StreamKey::of(stream)));
+        self.by_share.entry(share).or_default().push((key, id));
     }
 }
 
@@ -310,6 +315,15 @@ impl Requests {
         Remembered { bytes: self.bytes, bytes_max: self.bytes_max, after }
     }
 
+    pub(super) fn busy_seconds(&self) -> Vec<u64> {
+        let records = self.shares.iter().flat_map(|share| &share.records);
+        let mut seconds: Vec<_> = records.map(|one| one.receipt.stamp.unix_ms() / 1_000).collect();
+        seconds.sort_unstable();
+        seconds.dedup();
+        seconds.shrink_to_fit();
+        seconds
+    }
+
     pub(super) fn remember_at_most(&mut self, bytes: usize) {
         self.bytes_max = bytes;
     }
@@ -369,10 +383,10 @@ impl Requests {
     }
 
     fn known_by_ids(&self, key: &RequestKey<'_>) -> Known {
-        let remembered = |(stream, id): &(&str, EventId)| {
-            Some((*id, self.find(&Name::Event(StreamKey::of(stream), *id))?))
-        };
-        let mut remembered = key.ids.iter().filter_map(remembered).peekable();
+        let mut key_of = once_for_neighbours(StreamKey::of);
+        let mut remembered = (key.ids.iter())
+            .filter_map(|(stream, id)| Some((*id, self.find(&Name::Event(key_of(stream), *id))?)))
+            .peekable();
         if let Some((id, _)) = remembered.peek() {
             let id = *id;
             let same = remembered.find(|(_, record)| record.receipt.content == key.content);
@@ -404,7 +418,7 @@ impl Requests {
     pub(super) fn record(
         &mut self,
         tag: Option<ProducerTag>,
-        ids: Ids,
+        ids: Ids<'_>,
         receipt: Receipt,
         now: Stamp,
     ) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::revisions::Revisions;
 use super::{Ticket, Verdict};
 use crate::class::{Declared, Home};
-use crate::event::{ContentHash, EventId, ProducerTag, RequestRef};
+use crate::event::{ContentHash, EventId, ProducerTag, Request, RequestRef, once_for_neighbours};
 use crate::groups::Attempts;
 use crate::id::ProducerId;
 use crate::refusal::Refusal;
@@ -84,8 +84,23 @@ impl OnItsWay {
 impl Overlay {
     /// Returns the key of an event id. The same id in another stream is another event, so the key
     /// contains the stream.
-    pub(super) fn name(&self, stream: &str, id: EventId) -> Name {
+    fn name(&self, stream: &str, id: EventId) -> Name {
         (self.hasher.hash_one(stream), id)
+    }
+
+    /// Records the ids of a new request on its way.
+    pub(super) fn remember_ids(
+        &mut self,
+        request: &Request,
+        receipt: &Arc<Receipt>,
+        way: &mut OnItsWay,
+    ) {
+        let mut hash_of = once_for_neighbours(|stream| self.hasher.hash_one(stream));
+        for (stream, id) in request.ids() {
+            let name = (hash_of(stream), id);
+            self.ids.insert(name, (way.ticket, Arc::clone(receipt)));
+            way.ids.push(name);
+        }
     }
 
     /// Returns the verdict on a retry, by event ids, of a request that is on its way.
@@ -97,9 +112,10 @@ impl Overlay {
         if self.ids.is_empty() {
             return None;
         }
-        let known =
-            |(stream, id): &(&str, EventId)| Some((*id, self.ids.get(&self.name(stream, *id))?));
-        let mut known = ids.iter().filter_map(known).peekable();
+        let mut hash_of = once_for_neighbours(|stream| self.hasher.hash_one(stream));
+        let mut known = (ids.iter())
+            .filter_map(|(stream, id)| Some((*id, self.ids.get(&(hash_of(stream), *id))?)))
+            .peekable();
         let id = known.peek()?.0;
         Some(match known.find(|(_, (_, receipt))| receipt.content == content) {
             Some((_, (ticket, receipt))) => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anabranch_base::admission::Held;
 use anabranch_base::traces::{Span, TraceParent};
 use anabranch_core::class::is_of_classes;
-use anabranch_core::event::Event;
+use anabranch_core::event::{Event, Spare};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
@@ -66,6 +66,30 @@ impl From<Submission> for Append {
             own_rights_only: false,
             trace: None,
         }
+    }
+}
+
+/// Copy of an append, for the rare case that it must be made again.
+pub struct SpareAppend {
+    /// The append without its events.
+    rest: Append,
+    events: Spare,
+}
+
+impl SpareAppend {
+    /// Copies an append, and leaves it as it was.
+    pub fn of(append: &mut Append) -> Self {
+        let events = std::mem::take(&mut append.submission.request.events);
+        let spare = Self { rest: append.clone(), events: Spare::of(&events) };
+        append.submission.request.events = events;
+        spare
+    }
+
+    /// Returns the append that was copied.
+    pub fn append(&self) -> Append {
+        let mut append = self.rest.clone();
+        append.submission.request.events = self.events.events();
+        append
     }
 }
 
@@ -295,7 +319,7 @@ impl Gateway {
             // what this region wrote itself.
             let is_homed = has_home(shard, &append);
             let has_more_to_try = (hops < HOPS_MAX && is_homed) || may_ask(&append);
-            let again = has_more_to_try.then(|| append.clone());
+            let spare = has_more_to_try.then(|| SpareAppend::of(&mut append));
             let fence = match hops {
                 0 => Fence::default(),
                 _ => shard.state().region(|region| Fence::raise(region, &mut append, is_homed))?,
@@ -311,7 +335,7 @@ impl Gateway {
                 let category = owned.stream.clone();
                 return Err(Refusal::HomeUnconfirmed { category, waits_for: Vec::new() }.into());
             }
-            match (error, again) {
+            match (error, spare.map(|spare| spare.append())) {
                 (AppendError::Refused(Refusal::NotHome { stream, home }), Some(mut again))
                     if hops < HOPS_MAX =>
                 {

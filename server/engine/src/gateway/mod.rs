@@ -60,7 +60,7 @@ pub mod wire;
 
 pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password};
 pub use advertised::{Addresses, Advertised};
-pub use append::{Append, Appended, Call};
+pub use append::{Append, Appended, Call, SpareAppend};
 pub use append::{in_some_shards, with_margin};
 pub use attempt::Attempt;
 pub use carry::{AnswerCall, Coordinate};

@@ -51,10 +51,10 @@ pub fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
     at_most("events", "events", limits.append_events, events.len())?;
     at_most("expectations", "expectations", limits.append_streams, expectations.len())?;
     let mut bytes = 0;
-    let mut ids = BTreeSet::new();
+    let repeated = first_repeated_id(events);
     for (nth, event) in events.iter().enumerate() {
         bytes += check_event(nth, event, limits)?;
-        if event.id.is_some_and(|id| !ids.insert((id.0, &event.stream))) {
+        if repeated == Some(nth) {
             let field = format!("events[{nth}].id");
             let problem = "is the id of another event of its stream in this append";
             return Err(Invalid::new(field, problem, 0, 0));
@@ -77,6 +77,16 @@ pub fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
         weight += condition.query.names().map(|name| name.len() + ENTRY_WEIGHT).sum::<usize>();
     }
     Ok(Checked { bytes, weight })
+}
+
+/// Returns the place of the first event whose id an earlier event of its stream has.
+fn first_repeated_id(events: &[Event]) -> Option<usize> {
+    let mut ids: Vec<_> = (events.iter().enumerate())
+        .filter_map(|(nth, event)| Some((u128::from_be_bytes(event.id?.0), &event.stream, nth)))
+        .collect();
+    ids.sort_unstable();
+    let repeats = ids.windows(2).filter(|two| two[0].0 == two[1].0 && two[0].1 == two[1].1);
+    repeats.map(|two| two[1].2).min()
 }
 
 impl Append {

@@ -67,6 +67,17 @@ impl Memory {
     }
 }
 
+#[test]
+fn a_second_is_busy_if_a_remembered_request_is_stamped_in_it() {
+    let mut memory = Memory::default();
+    let start = Stamp::ZERO.unix_ms();
+    for (nth, ms) in (0..).zip([9_000, 1_200, 1_900, 2_000]) {
+        let asked = named(&format!("c{nth}-1"), nth..nth + 1);
+        memory.record(&asked, Stamp::from_unix_ms(start + ms));
+    }
+    assert_eq!(memory.requests.busy_seconds(), [1, 2, 9].map(|second| start / 1_000 + second));
+}
+
 /// The test uses a tenth of the memory, and a tenth of what a batch job writes in a second and a
 /// half.
 #[test]
