@@ -250,8 +250,13 @@ impl Watch {
     }
 
     /// Returns the age in stamps of a request that was first sent `ago`; see [`Pace::age`].
-    pub(super) fn age(&self, now_ms: u64, ago: Duration) -> Duration {
-        self.pace.age(self.clock.monotonic(), now_ms, ago)
+    pub(super) fn age(
+        &mut self,
+        now_ms: u64,
+        ago: Duration,
+        busy_seconds: impl FnOnce() -> Vec<u64>,
+    ) -> Duration {
+        self.pace.age(self.clock.monotonic(), now_ms, ago, busy_seconds)
     }
 
     fn listens(&mut self, now: Reading, last: Stamp) -> bool {

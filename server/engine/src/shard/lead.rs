@@ -482,7 +482,8 @@ impl Reign {
         self.sequencer.set_floor(floor);
         let now_ms = unix_ms.max(floor.max(self.sequencer.last_stamp()).unix_ms());
         for (Submission { first_sent, .. }, _) in &mut submissions {
-            *first_sent = first_sent.map(|ago| lead.watch.age(now_ms, ago));
+            let busy_seconds = || lead.state.region(Region::busy_seconds);
+            *first_sent = first_sent.map(|ago| lead.watch.age(now_ms, ago, busy_seconds));
         }
         let state = Arc::clone(&lead.state);
         if has_rules && !self.sequencer.has_salt_seed() {
