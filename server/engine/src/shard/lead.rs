@@ -304,7 +304,8 @@ impl Lead {
             && self.state.region(Region::last_stamp) < self.state.siblings().newest();
         // Events may wait for import in any shard, and that shard's leader may be another node.
         let importing = self.inlet.backlog() > 0 || self.state.siblings().exist();
-        Look { position, room: self.log.room(), unfinal, is_behind, importing }
+        let has_others = self.state.region(|region| region.members().len() > 1);
+        Look { position, room: self.log.room(), unfinal, has_others, is_behind, importing }
     }
 
     fn is_quiet(&self, region: &Region) -> bool {

@@ -11,7 +11,7 @@
 //!   the bytes of the last appends. So a region keeps up with several busy ones, and small appends wait for one import only.
 //! - *Promises fill silence.* Other regions can order events only up to the time that every region has
 //!   promised. Appends and imports promise it on the way. A region that has neither writes a promise of its
-//!   own every [`CLOSE_EVERY`], but only while someone may wait for it.
+//!   own every [`CLOSE_EVERY`], but only while someone may wait for it, or the next event is expected.
 
 use std::time::Duration;
 
@@ -44,7 +44,9 @@ const CLOSE_EVERY_WHEN_FULL: Duration = Duration::from_secs(1);
 ///
 /// After it, every region has promised a time at or above every stamp it has seen, so more promises would not
 /// help. The log then rests, also while a region is cut off and the global order waits for that region.
-const FLOW: Duration = Duration::from_secs(1);
+const FLOW: Duration = Duration::from_millis(1_500);
+/// Time between two looks of a leader that has nothing to do.
+const LOOK_IDLE: Duration = Duration::from_secs(1);
 /// Time between two looks of a leader that may not write, to find out if it may write again.
 const LOOK_UNFIT: Duration = Duration::from_millis(100);
 
@@ -81,6 +83,8 @@ pub(super) struct Look {
     pub(super) room: Room,
     /// Some applied events are not final yet.
     pub(super) unfinal: bool,
+    /// The cluster has other regions.
+    pub(super) has_others: bool,
     /// Another shard has events above the time that this one has promised.
     pub(super) is_behind: bool,
     /// Other regions may have sent events that are not in the log yet.
@@ -107,6 +111,9 @@ pub(super) struct Turns {
     /// Number of events at the last look.
     position: u64,
     flows_until: Instant,
+    /// True if the last event came while events still flowed, in a cluster of several regions. Then another is expected, and
+    /// a promise that is already on its way spares it a round trip.
+    is_steady: bool,
 }
 
 impl Turns {
@@ -123,6 +130,7 @@ impl Turns {
             next_close: now,
             position: 0,
             flows_until: now,
+            is_steady: false,
         }
     }
 
@@ -181,6 +189,10 @@ impl Turns {
         self.on_their_way >= ON_THEIR_WAY || self.gathers_until(now).is_some()
     }
 
+    fn expects_event(&self, now: Instant) -> bool {
+        self.is_steady && now < self.flows_until
+    }
+
     /// Returns true if an import may carry statements only. `awaited` tells if anyone waits for statements.
     /// It is called only if enough time has passed.
     pub(super) fn takes_statements(&self, now: Instant, awaited: impl FnOnce() -> bool) -> bool {
@@ -200,7 +212,7 @@ impl Turns {
         } else if *fitness != Fitness::Fit {
             Some(now + LOOK_UNFIT)
         } else if !awaited() {
-            Some(now + FLOW)
+            Some(if self.expects_event(now) { self.next_close } else { now + LOOK_IDLE })
         } else if now < self.next_statement {
             Some(self.next_statement)
         } else {
@@ -215,6 +227,7 @@ impl Turns {
     pub(super) fn close_is_due(&mut self, now: Instant, look: Look) -> bool {
         if look.position != self.position {
             self.position = look.position;
+            self.is_steady = look.has_others && now < self.flows_until;
             self.flows_until = now + FLOW;
         }
         if now < self.next_close {
@@ -223,7 +236,10 @@ impl Turns {
         let every = if look.room == Room::Ok { CLOSE_EVERY } else { CLOSE_EVERY_WHEN_FULL };
         self.next_close = now + every;
         match look.room {
-            Room::Ok => look.is_behind || (now < self.flows_until && look.unfinal),
+            Room::Ok => {
+                let is_awaited = look.is_behind || (now < self.flows_until && look.unfinal);
+                is_awaited || self.expects_event(now)
+            }
             Room::Low => look.importing,
             Room::None => false,
         }

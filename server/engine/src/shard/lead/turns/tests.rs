@@ -9,8 +9,14 @@ const LARGE: usize = WORTH_A_SYNC;
 const UNIX_MS: u64 = 1_767_225_600_000;
 
 /// A region whose events are not final yet, with room on its disk.
-const FLOWING: Look =
-    Look { position: 1, room: Room::Ok, unfinal: true, is_behind: false, importing: false };
+const FLOWING: Look = Look {
+    position: 1,
+    room: Room::Ok,
+    unfinal: true,
+    is_behind: false,
+    has_others: true,
+    importing: false,
+};
 
 struct Case {
     turns: Turns,
@@ -184,9 +190,9 @@ fn statements_go_alone_every_ten_milliseconds_and_only_if_someone_waits_for_them
 }
 
 #[test]
-fn promises_are_due_every_fifty_milliseconds_until_a_second_after_the_last_event() {
+fn promises_are_due_every_fifty_milliseconds_until_events_no_longer_flow() {
     let mut case = Case::new();
-    let every_50_ms = |from: u64| (from..from + 1_000).step_by(50).collect::<Vec<_>>();
+    let every_50_ms = |from: u64| (from..from + 1_500).step_by(50).collect::<Vec<_>>();
     assert_eq!(case.closes_within(5_000, FLOWING), every_50_ms(0));
     let more = Look { position: 2, ..FLOWING };
     assert_eq!(case.closes_within(5_000, more), every_50_ms(5_000));
@@ -195,12 +201,23 @@ fn promises_are_due_every_fifty_milliseconds_until_a_second_after_the_last_event
 }
 
 #[test]
+fn while_events_follow_each_other_a_region_promises_before_the_next_one_comes() {
+    for has_others in [true, false] {
+        let mut case = Case::new();
+        let all_final = |position| Look { position, unfinal: false, has_others, ..FLOWING };
+        assert!(!case.turns.close_is_due(case.now, all_final(1)), "one event may stay alone");
+        let closes = case.closes_within(60_000, all_final(2));
+        assert_eq!(closes.len(), if has_others { 30 } else { 0 }, "then the log rests");
+    }
+}
+
+#[test]
 fn a_look_that_comes_early_promises_nothing_and_without_need_it_comes_late() {
     let mut case = Case::new();
     assert!(case.turns.close_is_due(case.now, FLOWING));
     assert!(!case.turns.close_is_due(case.now + CLOSE_EVERY / 2, FLOWING));
     let needless = case.turns.deadline(case.now, &Fitness::Fit, || false);
-    assert_eq!(needless, Some(case.now + FLOW));
+    assert_eq!(needless, Some(case.now + LOOK_IDLE));
 }
 
 #[test]
