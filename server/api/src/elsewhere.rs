@@ -43,6 +43,7 @@ use tonic::service::Routes;
 use tower::{Service, service_fn};
 
 use super::append::within;
+use super::encoded::with_bodies;
 use super::refusal::withheld;
 use super::transactions::DECIDE;
 use super::{Api, Guarded};
@@ -135,11 +136,11 @@ impl Api {
     pub(super) fn routes(&self) -> Routes {
         let bytes_max = self.gateway.settings().limits.message_bytes();
         Routes::new(ClusterServer::new(self.clone()))
-            .add_service(
+            .add_service(with_bodies(
                 EventsServer::new(self.clone())
                     .max_decoding_message_size(bytes_max)
                     .max_encoding_message_size(usize::MAX),
-            )
+            ))
             .add_service(AggregatesServer::new(self.clone()).max_encoding_message_size(usize::MAX))
             .add_service(ConflictsServer::new(self.clone()).max_encoding_message_size(usize::MAX))
             .add_service(AccessServer::new(self.clone()))

@@ -1,14 +1,17 @@
 //! The service `anabranch.v1.Events`.
 
+use anabranch_proto::convert::read_order;
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_server::Events;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::StreamExt;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Api;
 use super::append::traceparent;
 use super::append_many::Answers;
+use super::encoded::respond;
 use super::read::{Frames, events_in};
+use super::runs;
 
 #[tonic::async_trait]
 impl Events for Api {
@@ -37,10 +40,16 @@ impl Events for Api {
     ) -> Result<Response<Self::ReadStream>, Status> {
         let pass = self.pass(request.extensions());
         let trace = traceparent(request.metadata());
-        let frames = self.handle_read(pass, trace, request.into_inner(), None).await?;
+        let request = request.into_inner();
+        let order = (!request.runs).then(|| read_order("order", request.order));
+        let frames = self.handle_read(pass, trace, request, None).await?;
+        let order = order.transpose()?;
         let gateway = self.gateway.clone();
-        let counted = frames.inspect_ok(move |frame| gateway.count_read(events_in(frame)));
-        Ok(Response::new(counted.boxed()))
+        Ok(respond(frames.map(move |frame| {
+            let frame = frame?;
+            gateway.count_read(events_in(&frame));
+            runs::encode(&frame, order)
+        })))
     }
 
     async fn list_streams(

@@ -20,6 +20,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
+use super::encoded::HEAD_BYTES;
 pub use leaving::leaving;
 pub(super) use leaving::one_by_one;
 
@@ -97,9 +98,6 @@ fn arriving(body: Body, held: Held, message_bytes_max: usize) -> Body {
     });
     Body::new(StreamBody::new(frames))
 }
-
-/// Number of bytes before each message: a flag and the length.
-const HEAD_BYTES: usize = 5;
 
 /// Follows the messages of a call, which gRPC writes one after another.
 #[derive(Debug, Default)]

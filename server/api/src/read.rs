@@ -52,6 +52,8 @@ pub(super) struct Extras {
 
 impl Api {
     /// Begins a read. The protocol that sends the events counts them. A `filter` replaces that of the request.
+    ///
+    /// Frames may have runs even if the request asks for none. Their events then fit into one message.
     #[anabranch_base::boxed]
     pub async fn handle_read(
         &self,
@@ -60,14 +62,15 @@ impl Api {
         request: v1::ReadRequest,
         filter: Option<Filter>,
     ) -> Result<Frames, Status> {
-        let v1::ReadRequest { with_conflicts, with_sources, upcast, with_cursor, .. } = request;
+        let v1::ReadRequest { with_conflicts, with_sources, upcast, with_cursor, runs, .. } =
+            request;
         let mut spec = self.spec(request)?;
         // KurrentDB's `$ce-a-b` comes with a filter, and is not found.
         if let (Target::Category(name), None) = (&spec.target, &filter) {
             check_category(name)?;
         }
         spec.filter = filter.unwrap_or(spec.filter);
-        spec.runs &= !with_conflicts && !with_sources && !upcast;
+        spec.runs = !with_conflicts && !with_sources && !upcast;
         let annotating = with_conflicts.then_some(Annotating {
             order: spec.order,
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
@@ -97,6 +100,7 @@ impl Api {
             return Ok(guarded(pass, frames));
         }
         let reader = self.gateway.read(&pass, spec).await.map_err(not_read)?;
+        let reader = if runs { reader } else { reader.with_short_runs() };
         let frames = guarded(pass, self.frames(reader, extras, trace));
         if !upcast {
             return Ok(frames);

@@ -30,6 +30,7 @@ use tower::Layer;
 use tower::layer::layer_fn;
 
 use super::beside::{Beside, Reworded};
+use super::encoded::with_bodies;
 use super::malformed::in_our_words;
 use super::measured::Measured;
 use super::metered::Metered;
@@ -117,7 +118,7 @@ async fn serve_until(
         .layer(in_our_words(bytes_max))
         .layer(elsewhere)
         .add_routes(reflection::add_to(routes))
-        .add_service(of_members.layer(events))
+        .add_service(of_members.layer(with_bodies(events)))
         .add_service(of_members.layer(aggregates))
         .add_service(of_members.layer(conflicts))
         .add_service(of_members.layer(classes))

@@ -30,6 +30,7 @@ mod write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_api::encoded::with_bodies;
 use anabranch_api::{Api, Beside};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, ReadOrder};
@@ -75,15 +76,15 @@ impl KurrentDb {
             return Beside { reword: error::needs_one_shard, ..Beside::default() };
         }
         let bytes_max = api.gateway().settings().limits.message_bytes();
-        let routes =
-            Routes::new(StreamsServer::new(all.clone()).max_decoding_message_size(bytes_max))
-                .add_service(
-                    StreamsServiceServer::new(all.clone()).max_decoding_message_size(bytes_max),
-                )
-                .add_service(PersistentSubscriptionsServer::new(all.clone()))
-                .add_service(ServerFeaturesServer::new(all.clone()))
-                .add_service(GossipServer::new(all.clone()))
-                .add_service(ProjectionsServer::new(all));
+        let streams = StreamsServer::new(all.clone()).max_decoding_message_size(bytes_max);
+        let routes = Routes::new(with_bodies(streams))
+            .add_service(
+                StreamsServiceServer::new(all.clone()).max_decoding_message_size(bytes_max),
+            )
+            .add_service(PersistentSubscriptionsServer::new(all.clone()))
+            .add_service(ServerFeaturesServer::new(all.clone()))
+            .add_service(GossipServer::new(all.clone()))
+            .add_service(ProjectionsServer::new(all));
         Beside { routes, reword: error::reword }
     }
 

@@ -1,9 +1,12 @@
 //! Reads and catch-up subscriptions. Each is one read of our own API.
 
 mod passed;
+mod stored;
 
 use std::sync::Arc;
 
+use anabranch_api::encoded::Messages;
+use anabranch_api::runs::Run;
 use anabranch_base::admission::Account;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
@@ -15,13 +18,14 @@ use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED, settings_of};
 use anabranch_core::{Context, Cursor, Incarnation, ReadOrder};
 use anabranch_engine::gateway::Pass;
 use anabranch_engine::gateway::read::is_deleted_by_now;
+use anabranch_proto::convert::read_order;
 use anabranch_proto::kurrentdb::read_request::Options;
 use anabranch_proto::kurrentdb::read_response::{Checkpoint, Content, Progress};
 use anabranch_proto::v1::read_request::{All, End, From, Start, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::well_known::Timestamp;
 use anabranch_proto::{kurrentdb as wire, v1};
-use anabranch_views::read;
+use anabranch_views::read::{self, is_cut};
 use anabranch_views::retention::too_many;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -38,12 +42,15 @@ use super::streams::position;
 use super::subscriptions::check_not_internal;
 use super::write::State;
 use passed::Passed;
+use stored::Stored;
 
 /// Number of events in a window of a filter, unless the client says another.
 const WINDOW: u32 = 32;
+/// Bytes of messages that are encoded at once. Events can still be deleted until their turn.
+const PIECE_BYTES: usize = 64 * 1024;
 
 type Frames = BoxStream<'static, Result<v1::ReadResponse, Status>>;
-type Responses = BoxStream<'static, Result<wire::ReadResponse, Status>>;
+type Responses = BoxStream<'static, Result<Messages, Status>>;
 
 /// Kind of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,12 +115,18 @@ impl Overdue {
 }
 
 /// Message for the client. An event is shown only when its turn comes, because its link may lead to a large one.
-#[allow(clippy::large_enum_variant)]
 enum Due {
-    Event(v1::RecordedEvent),
-    Ready(Content),
+    Stored(Stored),
+    Event(Box<v1::RecordedEvent>),
+    Ready(Box<Content>),
     /// The end of the read.
     Failed(Status),
+}
+
+impl Due {
+    fn ready(content: Content) -> Self {
+        Self::Ready(Box::new(content))
+    }
 }
 
 /// A read in progress.
@@ -127,6 +140,9 @@ struct Reading {
     /// True if an event was counted, and then deleted before its turn.
     is_short: bool,
     way: Way,
+    order: ReadOrder,
+    /// True if the client wants every event of `$all`.
+    is_unfiltered: bool,
     filter: Arc<Filter>,
     overdue: Overdue,
     /// Number of events that may still be sent.
@@ -176,7 +192,7 @@ impl KurrentDb {
                         .map(|_| Content::LastRevision(last))
                 }
                 _ if way != Way::Following => {
-                    return Ok(stream::iter([Ok(response(not_found))]).boxed());
+                    return Ok(stream::iter([Ok(only(not_found))]).boxed());
                 }
                 _ => {}
             }
@@ -196,6 +212,8 @@ impl KurrentDb {
             .as_ref()
             .filter(|_| way == Way::Following)
             .map(|filter| (every(filter), 0));
+        let order = read_order("order", request.order)?;
+        let is_unfiltered = source == Source::ALL && options.filter.is_none();
         let filter = match options.filter {
             Some(filter) => pass.account.long_work(move |_| compile(wanted(filter))).await?,
             None => {
@@ -238,6 +256,8 @@ impl KurrentDb {
             due: Vec::new().into_iter(),
             is_short: false,
             way,
+            order,
+            is_unfiltered,
             filter,
             overdue,
             left,
@@ -247,8 +267,8 @@ impl KurrentDb {
             last: None,
             ending,
         };
-        let confirmation = (way == Way::Following)
-            .then(|| Ok(response(Content::Confirmation(self.confirmation()))));
+        let confirmation =
+            (way == Way::Following).then(|| Ok(only(Content::Confirmation(self.confirmation()))));
         Ok(stream::iter(confirmation).chain(reading.responses()).boxed())
     }
 
@@ -391,39 +411,85 @@ impl KurrentDb {
 }
 
 impl Reading {
-    fn responses(self) -> impl futures_util::Stream<Item = Result<wire::ReadResponse, Status>> {
-        stream::try_unfold(self, |mut reading| async move {
-            Ok(reading.next().await?.map(|content| (response(content), reading)))
+    fn responses(self) -> impl futures_util::Stream<Item = Result<Messages, Status>> {
+        stream::try_unfold(Box::new(self), |mut reading| async move {
+            Ok(reading.next().await?.map(|messages| (messages, reading)))
         })
     }
 
-    /// Returns the next message, or `None` at the end.
-    async fn next(&mut self) -> Result<Option<Content>, Status> {
+    /// Returns the next messages, or `None` at the end.
+    async fn next(&mut self) -> Result<Option<Messages>, Status> {
+        let mut out = Messages::default();
         loop {
-            match self.due.next() {
-                Some(Due::Event(event)) if is_deleted_by_now(self.show.door.state(), &event) => {
-                    self.is_short = true
+            match self.write_due(&mut out).await {
+                Err(status) if out.size() == 0 => return Err(status),
+                Err(status) => self.due = vec![Due::Failed(status)].into_iter(),
+                Ok(()) => {}
+            }
+            if out.size() > 0 {
+                return Ok(Some(out));
+            }
+            // The client would take a short page for the last one.
+            if self.left == 0 && self.is_short {
+                return Err(Status::unavailable(
+                    "events were deleted during this read; read again",
+                ));
+            }
+            let frame = if self.left == 0 { None } else { self.frames.try_next().await? };
+            let Some(frame) = frame else { return Ok(self.ending.take().map(only)) };
+            self.due = self.step(frame).await?.into_iter();
+        }
+    }
+
+    /// Writes a piece of the messages that are due. If it writes none, none are left.
+    async fn write_due(&mut self, out: &mut Messages) -> Result<(), Status> {
+        let Show { door, uuids, .. } = &self.show;
+        let state = &**door.state();
+        let has_deletions = !state.region(|region| region.retention().deleted().is_empty());
+        out.reserve((self.due.len() * 512).min(PIECE_BYTES + PIECE_BYTES / 8));
+        while out.size() < PIECE_BYTES
+            && let Some(due) = self.due.next()
+        {
+            match due {
+                Due::Stored(stored) => {
+                    let event = stored.event();
+                    if has_deletions
+                        && is_cut(state, &stored.dot.origin, event.seq, event.stream, event.kind)
+                    {
+                        self.is_short = true;
+                        continue;
+                    }
+                    stored.write(&event, *uuids, out);
+                    door.gateway().count_read(1);
                 }
-                Some(Due::Event(event)) => {
-                    let event = self.show.event(event).await?;
-                    self.show.door.gateway().count_read(1);
-                    return Ok(Some(Content::Event(event)));
+                Due::Event(event) if is_deleted_by_now(state, &event) => self.is_short = true,
+                Due::Event(event) => {
+                    out.push(&response(Content::Event(self.show.event(*event).await?)));
+                    door.gateway().count_read(1);
                 }
-                Some(Due::Ready(content)) => return Ok(Some(content)),
-                Some(Due::Failed(status)) => return Err(status),
-                // The client would take a short page for the last one.
-                None if self.left == 0 && self.is_short => {
-                    return Err(Status::unavailable(
-                        "events were deleted during this read; read again",
-                    ));
-                }
-                None => {
-                    let frame = if self.left == 0 { None } else { self.frames.try_next().await? };
-                    let Some(frame) = frame else { return Ok(self.ending.take()) };
-                    self.due = self.step(frame).await?.into_iter();
-                }
+                Due::Ready(content) => out.push(&response(*content)),
+                Due::Failed(status) => return Err(status),
             }
         }
+        Ok(())
+    }
+
+    /// Returns the messages for the runs of an unfiltered read.
+    fn all_in(&mut self, runs: &[v1::read_response::Run]) -> Result<Vec<Due>, Status> {
+        let mut messages = Vec::with_capacity(runs.iter().map(|run| run.revisions.len()).sum());
+        for run in runs {
+            let run = Run::read(run, self.order)?;
+            for one in run.events()?.take(self.left.try_into().unwrap_or(usize::MAX)) {
+                let position = self.show.position_in(self.order, one.position);
+                messages.push(match Stored::of(&run, &one, position) {
+                    Some(stored) => Due::Stored(stored),
+                    None => Due::Event(Box::new(run.recorded(&one))),
+                });
+                self.last = Some((one.revision, position));
+                self.left -= 1;
+            }
+        }
+        Ok(messages)
     }
 
     /// Returns the messages for one frame.
@@ -432,18 +498,27 @@ impl Reading {
             return Err(Status::unavailable("the region has begun a new incarnation; read again"));
         }
         let events = match response.frame {
-            Some(Frame::Batch(batch)) => batch.events,
+            Some(Frame::Batch(batch)) if self.is_unfiltered && !batch.runs.is_empty() => {
+                return self.all_in(&batch.runs);
+            }
+            Some(Frame::Batch(mut batch)) => {
+                for run in &batch.runs {
+                    let run = Run::read(run, self.order)?;
+                    batch.events.extend(run.events()?.map(|one| run.recorded(&one)));
+                }
+                batch.events
+            }
             Some(Frame::CaughtUp(_)) => {
                 let due = self.pass_to(response.cursor).await?;
                 return Ok(due
                     .or_else(|| self.checkpoint())
                     .into_iter()
                     .chain([Content::CaughtUp(self.progress())])
-                    .map(Due::Ready)
+                    .map(Due::ready)
                     .collect());
             }
             Some(Frame::FellBehind(_)) => {
-                return Ok(vec![Due::Ready(Content::FellBehind(self.progress()))]);
+                return Ok(vec![Due::ready(Content::FellBehind(self.progress()))]);
             }
             Some(Frame::Heartbeat(_)) | None => Vec::new(),
         };
@@ -469,15 +544,15 @@ impl Reading {
                 && matches!(source, Source::Stream(_));
             if passes && !is_hidden && source.has(&event) && !self.overdue.has(&event) {
                 event.payload = self.settings.take().unwrap_or(event.payload);
-                messages.push(Due::Event(event));
+                messages.push(Due::Event(Box::new(event)));
                 self.left -= 1;
                 self.ending.take_if(|ending| matches!(ending, Content::StreamNotFound(_)));
             }
-            messages.extend(self.count(looked_at).map(Due::Ready));
+            messages.extend(self.count(looked_at).map(Due::ready));
         }
         // At the limit, the cursor may cover events that are not sent.
         if self.left > 0 {
-            messages.extend(self.pass_to(response.cursor).await?.map(Due::Ready));
+            messages.extend(self.pass_to(response.cursor).await?.map(Due::ready));
         }
         Ok(messages)
     }
@@ -551,4 +626,10 @@ pub(super) async fn sift(
 
 fn response(content: Content) -> wire::ReadResponse {
     wire::ReadResponse { content: Some(content) }
+}
+
+fn only(content: Content) -> Messages {
+    let mut out = Messages::default();
+    out.push(&response(content));
+    out
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use anabranch_core::EventId;
 use anabranch_core::atlas::access::Verb;
+use anabranch_core::{EventId, ReadOrder};
 use anabranch_engine::gateway::Pass;
 use anabranch_engine::gateway::read::redact;
 use anabranch_proto::v1::read_request::{From, Target};
@@ -44,6 +44,14 @@ impl Show {
         event
             .global_position
             .map_or(self.mark.position(event.position), |before| self.global.position(before))
+    }
+
+    /// Returns the position that clients see, for the place of an event in an order.
+    pub(super) fn position_in(&self, order: ReadOrder, place: u64) -> u64 {
+        match order {
+            ReadOrder::Regional => self.mark.position(place),
+            ReadOrder::Global => self.global.position(place),
+        }
     }
 
     pub(super) async fn event(

@@ -1,5 +1,6 @@
 //! The service `Streams`.
 
+use anabranch_api::encoded::respond;
 use anabranch_base::admission::Outcome;
 use anabranch_core::sequencer::Expected;
 use anabranch_proto::kurrentdb::append_response::Wrong;
@@ -24,7 +25,7 @@ impl Streams for KurrentDb {
     ) -> Result<Response<Self::ReadStream>, Status> {
         let call = self.enter(&mut request).await?;
         let options = request.into_inner().options.ok_or_else(|| missing("options"))?;
-        self.handle_read(call.pass, options).await.map(Response::new)
+        self.handle_read(call.pass, options).await.map(respond)
     }
 
     async fn append(

@@ -117,6 +117,11 @@ fn seen_in_all(seen: &Context, shards: &[&Shard]) -> Result<Context, Refusal> {
 }
 
 impl Reading {
+    /// Does the same as [`Reader::with_short_runs`].
+    pub fn with_short_runs(self) -> Self {
+        Self { reader: self.reader.with_short_runs(), ..self }
+    }
+
     /// Does the same as [`Reader::uncount`].
     pub fn uncount(&mut self, events: usize) {
         self.reader.uncount(events);

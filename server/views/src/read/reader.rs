@@ -24,6 +24,10 @@ use super::view::{NotCovered, View, await_covered};
 use super::walk::{Batch, Delivered, Run, Step, Walk};
 use crate::moved::Moved;
 
+/// Frames of events that one frame of short runs stands for. Each frame decodes its bundles again, so fewer are faster. But
+/// with the largest run, its events must still fit into a message of 4 MiB.
+const SHORT_RUN_FRAMES: usize = 3;
+
 /// Content of a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
@@ -74,6 +78,8 @@ pub struct Reader<V: View> {
     life: Life,
     spec: Spec,
     tuning: Tuning,
+    /// True if the consumer gets whole bundles.
+    sends_bundles: bool,
     applied: Moved<V::Applied>,
     listening: Listening,
     /// True if the last step has reached the end.
@@ -168,6 +174,7 @@ impl<V: View> Reader<V> {
         Ok(Self {
             span,
             life,
+            sends_bundles: spec.sends_runs(),
             spec,
             tuning,
             applied,
@@ -189,6 +196,12 @@ impl<V: View> Reader<V> {
     /// caller has used up its share.
     pub fn on_account(mut self, account: Arc<Account>) -> Self {
         self.account = Some(account);
+        self
+    }
+
+    /// Limits the events in a frame of runs, because the consumer will get them one by one.
+    pub fn with_short_runs(mut self) -> Self {
+        self.sends_bundles = false;
         self
     }
 
@@ -284,7 +297,11 @@ impl<V: View> Reader<V> {
         let (mut walk, mut given) = self.walk.take().expect("the last step came to its end");
         let room = self.left.and_then(|left| usize::try_from(left).ok());
         // A run is sent with its whole bundle, so only the reader's own limit cuts it short.
-        let frame = if self.spec.sends_runs() { usize::MAX } else { self.tuning.batch_events };
+        let frame = match (self.sends_bundles, self.spec.sends_runs()) {
+            (true, _) => usize::MAX,
+            (false, true) => SHORT_RUN_FRAMES * self.tuning.batch_events,
+            (false, false) => self.tuning.batch_events,
+        };
         let events_max = frame.min(room.unwrap_or(usize::MAX)).max(1);
         let mut batch = Batch::new(events_max, self.tuning.batch_bytes);
         batch.payloads_required = self.spec.payloads_required;
@@ -368,7 +385,7 @@ impl<V: View> Reader<V> {
             let stamps = stamps.chain(self.unchecked.clone());
             let cursor = Cursor { order: self.spec.order, context }.with_stamps(stamps);
             // A reader of everything moves through a batch faster without the note.
-            if self.spec.sends_runs() && !needs_later_event && given.cursor == cursor.context {
+            if self.sends_bundles && !needs_later_event && given.cursor == cursor.context {
                 cursor
             } else {
                 cursor.with_given(before.clone(), given.cursor.clone())
