@@ -20,6 +20,8 @@ use crate::writers::{self, Load};
 const SETTLES_WITHIN: Duration = Duration::from_secs(120);
 /// Number of writers in all regions together, for the CPU.
 const WRITERS: usize = 48;
+/// Appends before the CPU is measured. A new node pays for each page of memory, until its caches are full.
+const WARM_UP_APPENDS: u64 = 4_000;
 
 /// Cases and their settings.
 #[derive(Debug, Clone, Args)]
@@ -136,8 +138,11 @@ async fn cpu_of_a_copy(args: &DistanceArgs, regions: usize, batch: usize) -> any
         within: args.writing(),
         at_most: u64::MAX,
     };
+    let warm_up = Load { within: SETTLES_WITHIN, at_most: WARM_UP_APPENDS, ..load };
+    let held =
+        target.settled(writers::write(target, warm_up).await?.events, SETTLES_WITHIN).await?;
     let before = target.used()?;
     let written = writers::write(target, load).await?;
-    target.settled(written.events, SETTLES_WITHIN).await?;
+    target.settled(held + written.events, SETTLES_WITHIN).await?;
     Ok((target.used()? - before).each(written.events * 3 * regions as u64).nodes)
 }

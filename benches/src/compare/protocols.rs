@@ -77,7 +77,9 @@ pub async fn run(args: &ProtocolsArgs) -> anyhow::Result<()> {
         }
         rounds.push(turns);
     }
-    println!("| CPU of the node | ratio to the Rust client | µs for each event, both |\n|---|---|---|");
+    println!(
+        "| CPU of the node | ratio to the Rust client | µs for each event, both |\n|---|---|---|"
+    );
     for (nth, protocol) in (1..).zip(&args.protocols) {
         let pairs = |figure: fn(&Turn) -> Option<f64>| -> Vec<(f64, f64)> {
             rounds.iter().filter_map(|turns| figure(&turns[nth]).zip(figure(&turns[0]))).collect()

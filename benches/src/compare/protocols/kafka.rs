@@ -3,7 +3,6 @@
 //! Source: <https://kafka.apache.org/protocol>.
 
 use std::net::Ipv4Addr;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::ensure;
 use async_trait::async_trait;
@@ -23,6 +22,8 @@ const INIT_PRODUCER_ID: [i16; 2] = [22, 0];
 /// Length of a text that is absent.
 const NULL: i16 = -1;
 const ACKS_ALL: i16 = -1;
+/// Timestamp of all records.
+const RECORD_MS: u64 = 1_767_225_600_000;
 const TIMEOUT_MS: i32 = 30_000;
 
 /// Writer with its own connection. It writes to the partitions in turn.
@@ -51,13 +52,12 @@ impl Producer {
         Ok(Self { socket, identity: answer, sequences: [0; _], partition: 0 })
     }
 
-    fn batch(&self, values: &[Bytes]) -> anyhow::Result<Vec<u8>> {
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64;
+    fn batch(&self, values: &[Bytes]) -> Vec<u8> {
         let mut checked = Vec::new();
         checked.put_i16(0);
         checked.put_u32(values.len() as u32 - 1);
-        checked.put_u64(now_ms);
-        checked.put_u64(now_ms);
+        checked.put_u64(RECORD_MS);
+        checked.put_u64(RECORD_MS);
         checked.put_slice(&self.identity);
         checked.put_u32(self.sequences[self.partition]);
         checked.put_u32(values.len() as u32);
@@ -82,14 +82,14 @@ impl Producer {
         batch.put_u8(2);
         batch.put_u32(crc32c::crc32c(&checked));
         batch.put_slice(&checked);
-        Ok(batch)
+        batch
     }
 }
 
 #[async_trait]
 impl Writer for Producer {
     async fn append(&mut self, _stream: &str, payloads: Vec<Bytes>) -> anyhow::Result<()> {
-        let batch = self.batch(&payloads)?;
+        let batch = self.batch(&payloads);
         let mut request = Vec::new();
         request.put_i16(NULL);
         request.put_i16(ACKS_ALL);
