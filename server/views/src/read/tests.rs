@@ -351,6 +351,25 @@ async fn a_bundle_too_large_for_a_message_is_read_event_by_event_among_others_th
     }
 }
 
+#[tokio::test]
+async fn short_runs_fit_a_frame_and_each_cursor_continues_after_its_frame() {
+    let site = Site::new("eu", &["eu"], 4);
+    let append = |ms, events| site.append(ms, vec![vec![event("cart-1", "Added", 1); events]]);
+    [2, 20, 1, 7].into_iter().zip(1..).for_each(|(events, ms)| append(ms, events));
+    for order in [ReadOrder::Regional, ReadOrder::Global] {
+        let mut rest = &model(&site, order)[..];
+        let mut from = From::Start;
+        while !rest.is_empty() {
+            let spec = Spec { runs: true, order, from, ..Spec::of(Target::All) };
+            let reader = Reader::open(site.clone(), spec, frames_of(2)).await.unwrap();
+            let frame = reader.with_short_runs().next().await.unwrap().unwrap();
+            assert!(matches!(frame.content, Content::Runs(_)));
+            from = From::Cursor(frame.cursor.clone().unwrap());
+            assert_eq!(got(&[frame]), rest.split_off(..6).unwrap(), "{order:?}");
+        }
+    }
+}
+
 const HEARTBEAT: Duration = Duration::from_millis(600);
 
 fn follow(target: Target, order: ReadOrder) -> Spec {
