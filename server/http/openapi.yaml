@@ -718,6 +718,7 @@ components:
         receipts: {$ref: "#/components/schemas/Receipts"}
         outcome: {type: string, enum: [done, retry, park], default: done}
         reason: {type: string}
+        delay_ms: {type: integer, minimum: 0, maximum: 604800000, description: "For a retry: time before which the events do not come again. 0: the group's own pause"}
       examples: [{receipts: []}]
     Acknowledged:
       type: object

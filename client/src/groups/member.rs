@@ -1,12 +1,12 @@
 //! A member of a group: it fetches events, and settles them.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anabranch_core::Dot;
-use anabranch_core::groups::{GroupRefused, Outcome, Receipt};
+use anabranch_core::groups::{DELAY_MAX, GroupRefused, Outcome, Receipt};
 use anabranch_proto::convert::required;
 use anabranch_proto::v1;
 use anabranch_proto::v1::settlement::Outcome as Wire;
@@ -34,6 +34,42 @@ pub struct Delivery {
     /// Right to settle the event.
     pub receipt: Bytes,
     pub(crate) group: Arc<str>,
+    retries: Retries,
+}
+
+/// Special ways in which a member retries events, by their receipts. [`Outcome`] is exhaustive, so it cannot carry them.
+#[derive(Debug, Clone, Default)]
+struct Retries(Arc<std::sync::Mutex<BTreeMap<Bytes, Retry>>>);
+
+#[derive(Debug, Clone, Copy)]
+enum Retry {
+    After(Duration),
+    GivenBack,
+}
+
+impl Retries {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Bytes, Retry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Delivery {
+    /// Returns an [`Outcome::Retry`] after which this event comes again only after `delay`. Its stream waits.
+    ///
+    /// It uses up an attempt, as any retry does. A delay of more than 7 days counts as 7 days.
+    #[must_use = "the event is retried only if it is settled with this outcome"]
+    pub fn retry_after(&self, delay: Duration, reason: impl Into<String>) -> Outcome {
+        self.retries.lock().insert(self.receipt.clone(), Retry::After(delay));
+        Outcome::Retry(reason.into())
+    }
+
+    /// Returns an outcome that frees this event with the member's next fetch, without using up an attempt.
+    #[doc(hidden)]
+    #[must_use = "the event is given back only if it is settled with this outcome"]
+    pub fn give_back(&self) -> Outcome {
+        self.retries.lock().insert(self.receipt.clone(), Retry::GivenBack);
+        Outcome::Retry(String::new())
+    }
 }
 
 /// Member of a group, for programs that need their own loop. Most use [`Group::consume`].
@@ -44,6 +80,7 @@ pub struct Member {
     id: u64,
     requests: AtomicU64,
     held: Mutex<BTreeSet<Bytes>>,
+    retries: Retries,
 }
 
 impl Group {
@@ -65,6 +102,7 @@ impl Group {
             id: self.client.random(),
             requests: AtomicU64::new(1),
             held: Mutex::default(),
+            retries: Retries::default(),
         }
     }
 }
@@ -92,7 +130,8 @@ impl Member {
                     Some(stored) => of_stored(read.dot, &stored)?,
                     None => (*required("event", event)?).try_into()?,
                 };
-                Ok(Delivery { event, attempt, timeout, receipt, group: Arc::clone(&group) })
+                let (group, retries) = (Arc::clone(&group), self.retries.clone());
+                Ok(Delivery { event, attempt, timeout, receipt, group, retries })
             });
         let mut deliveries = deliveries.collect::<Result<Vec<_>, ReadError>>()?;
         let mut held = self.held.lock();
@@ -107,10 +146,17 @@ impl Member {
         settled: &[(Bytes, Outcome)],
     ) -> Result<Vec<GroupRefused>, ReadError> {
         let Group { client, name, .. } = &self.group;
+        let settlements: &Vec<_> = &{
+            let retries = self.retries.lock();
+            let of = |(receipt, outcome): &(Bytes, Outcome)| {
+                settlement(receipt, outcome, retries.get(receipt).copied())
+            };
+            settled.iter().filter_map(of).collect()
+        };
         let ask = |node: Arc<Node>| async move {
             let request = &v1::SettleRequest {
                 group: name.clone(),
-                settlements: settled.iter().cloned().map(settlement).collect(),
+                settlements: settlements.clone(),
                 session_token: client.session().to_send(),
             };
             let by_grpc = |channel| async { service(channel).settle(request.clone()).await };
@@ -119,8 +165,10 @@ impl Member {
         let answer = client.ask_nodes(self.asking(), ask).await?;
         client.session().merge_answer(&answer.session_token)?;
         let mut held = self.held.lock();
+        let mut retries = self.retries.lock();
         for (receipt, _) in settled {
             held.remove(receipt);
+            retries.remove(receipt);
         }
         answer.refused.into_iter().map(|refused| Ok(refused.try_into()?)).collect()
     }
@@ -128,6 +176,7 @@ impl Member {
     /// Gives back the events that are not settled. Other members get them at once, and no attempt is counted.
     pub async fn leave(&self) -> Result<(), ReadError> {
         self.held.lock().clear();
+        self.retries.lock().clear();
         self.ask(v1::FetchRequest { at_once: true, ..Default::default() }).await.map(drop)
     }
 
@@ -163,12 +212,19 @@ impl Member {
     }
 }
 
-fn settlement((receipt, outcome): (Bytes, Outcome)) -> v1::Settlement {
-    let (outcome, reason) = match outcome {
-        Outcome::Done => (Wire::Done, String::new()),
-        Outcome::Retry(reason) => (Wire::Retry, reason),
-        Outcome::Park(reason) => (Wire::Park, reason),
+/// Returns `None` for an event that is given back.
+fn settlement(receipt: &Bytes, outcome: &Outcome, retry: Option<Retry>) -> Option<v1::Settlement> {
+    let (outcome, reason, delay_ms) = match (outcome, retry) {
+        (Outcome::Done, _) => (Wire::Done, "", 0),
+        (Outcome::Park(reason), _) => (Wire::Park, &**reason, 0),
+        (Outcome::Retry(reason), None) => (Wire::Retry, &**reason, 0),
+        (Outcome::Retry(reason), Some(Retry::After(delay))) => {
+            // On the wire, zero stands for the group's own pause.
+            let millis = delay.min(DELAY_MAX).as_nanos().div_ceil(1_000_000).max(1);
+            (Wire::Retry, &**reason, millis as u32)
+        }
+        (Outcome::Retry(_), Some(Retry::GivenBack)) => return None,
     };
     let reason = reason.chars().take(anabranch_core::groups::REASON_BYTES).collect();
-    v1::Settlement { receipt, outcome: outcome.into(), reason }
+    Some(v1::Settlement { receipt: receipt.clone(), outcome: outcome.into(), reason, delay_ms })
 }

@@ -3,6 +3,8 @@
 //!
 //! The content of these events does not follow from their ids. The ledger records it in full.
 
+use std::time::Duration;
+
 use anabranch_client::EventId;
 use anabranch_core::aggregate::{self, Action, Operation, Operations};
 use anabranch_core::atlas::members;
@@ -32,8 +34,13 @@ pub const CONSUMED: &str = "set";
 pub const GROUP: &str = "work";
 /// Type of the output of a consumer. The payload is the dot of the input.
 pub const HANDLED: &str = "Handled";
-/// Type under which all records of a group are kept. The payload lists the dots that the record settles for good.
+/// Type under which all records of a group are kept. The payload lists the dots that the record settles for good, and
+/// those that it delays, each after [`DELAYED`].
 pub const OF_GROUP: &str = "Group";
+/// Reason of a retry after [`DELAY`].
+pub const DELAYED: &str = "delayed:";
+/// Delay that consumers choose for some retries.
+pub const DELAY: Duration = Duration::from_secs(3);
 /// Type of the one event of a sink's transaction.
 pub const SUNK: &str = "Sunk";
 /// Type of a sink's report of a decision. The payload has the region and the time of the prepare, and the decision.
@@ -86,8 +93,13 @@ impl Said {
 
     fn of_group(record: Record) -> Self {
         let settled = if let Record::Settled(settled) = record { settled } else { Vec::new() };
-        let for_good = settled.iter().filter(|(_, outcome)| !matches!(outcome, Outcome::Retry(_)));
-        let dots: Vec<_> = for_good.map(|(receipt, _)| receipt.dot.to_string()).collect();
+        let dots = settled.iter().filter_map(|(receipt, outcome)| match outcome {
+            Outcome::Retry(reason) => {
+                (reason == DELAYED).then(|| format!("{DELAYED}{}", receipt.dot))
+            }
+            Outcome::Done | Outcome::Park(_) => Some(receipt.dot.to_string()),
+        });
+        let dots: Vec<_> = dots.collect();
         Self { kind: OF_GROUP.to_owned(), payload: dots.join(" ") }
     }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anabranch_client::{Client, Delivery, Group, Member, Outcome, ReadError, event};
-use anabranch_history::said::{CONSUMED, GROUP, HANDLED};
+use anabranch_history::said::{CONSUMED, DELAY, DELAYED, GROUP, HANDLED};
 use rand::Rng;
 use rand::rngs::SmallRng;
 
@@ -62,7 +62,8 @@ impl Consumer {
         for delivery in self.member.fetch(3).await? {
             let outcome = match self.rng.random_range(0..20) {
                 0 => return Ok(()),
-                1 | 2 => Outcome::Retry("by chance".to_owned()),
+                1 => Outcome::Retry("by chance".to_owned()),
+                2 => delivery.retry_after(DELAY, DELAYED),
                 3..8 => Outcome::Done,
                 _ => self.produce(&delivery).await,
             };

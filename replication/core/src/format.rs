@@ -85,6 +85,8 @@ impl Feature {
     pub const PARTS: Self = Self::new(4, "a snapshot in parts");
     /// Frames and blocks between regions that are compressed piece by piece.
     pub const PACKED_FRAMES: Self = Self::new(4, "a compressed frame");
+    /// Retries of consumer groups after a delay that the member chooses.
+    pub const RETRY_DELAYS: Self = Self::new(4, "a retry with a delay");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

@@ -268,6 +268,8 @@ bugs! {
     SettlesAllBefore = "settles-all-before",
     /// A failed event comes again at once (law of groups).
     RetryWithoutPause = "retry-without-pause",
+    /// A new leader hands out an event before the end of the delay that a member has chosen (law of groups).
+    NewLeaderForgetsDelay = "new-leader-forgets-delay",
     /// The next event of a stream overtakes one that has failed (law of groups).
     FailedEventOvertaken = "failed-event-overtaken",
     /// The old home settles while the hand-over is on its way (law of groups).
@@ -383,6 +385,7 @@ impl Bug {
         Self::HeldEventsForgotten,
         Self::SettlesAllBefore,
         Self::RetryWithoutPause,
+        Self::NewLeaderForgetsDelay,
         Self::FailedEventOvertaken,
         Self::SettlesDuringHandOver,
         Self::AnyRegionSettles,

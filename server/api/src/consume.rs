@@ -2,13 +2,14 @@
 //! reads the events from its own log.
 
 mod fill;
+mod settle;
 mod shards;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
-use anabranch_core::{Context, Dot, Refusal, RegionName, SessionToken};
+use anabranch_core::groups::{HELD_MAX, Receipt, Request};
+use anabranch_core::{Dot, Refusal, RegionName, SessionToken};
 use anabranch_engine::gateway::forward::passed_on;
 use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
 use anabranch_engine::gateway::validate::at_most;
@@ -16,10 +17,8 @@ use anabranch_engine::gateway::wire::read_receipts;
 use anabranch_engine::gateway::{Call, ClaimError, Failed, Pass};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, refusal_status};
-use anabranch_proto::v1::settlement::Outcome as Asked;
 use anabranch_proto::{Message, v1};
 use anabranch_views::read::Target;
-use futures_util::future::join_all;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -135,8 +134,9 @@ impl Api {
             // They were deleted while they waited, or were parked.
             let call = Call::new(Arc::clone(&pass), Some(CLAIM_WITHIN));
             let mut seen = shard.state().frontier();
-            if let Err(failed) = self.gateway.settle(shard, &call, &group, deleted, &mut seen).await
-            {
+            let settling =
+                self.gateway.settle(shard, &call, &group, deleted, Duration::ZERO, &mut seen);
+            if let Err(failed) = settling.await {
                 tracing::debug!(group, error = %failed.error, "deleted events are acknowledged by a later fetch");
             }
         }
@@ -265,58 +265,6 @@ impl Api {
             session_token: SessionToken { context: seen }.encode(),
         };
         Ok((answer, taken))
-    }
-
-    pub(super) async fn handle_settle(
-        &self,
-        call: &Call,
-        request: v1::SettleRequest,
-    ) -> Result<v1::SettleResponse, Status> {
-        let v1::SettleRequest { group, mut settlements, session_token } = request;
-        let receipts = settlements.iter_mut().map(|one| std::mem::take(&mut one.receipt)).collect();
-        let receipts = read_receipts("settlements", receipts).map_err(Failed::from)?;
-        let mut settled = Vec::with_capacity(receipts.len());
-        for (receipt, one) in receipts.into_iter().zip(settlements) {
-            let outcome = match one.outcome() {
-                Asked::Unspecified => {
-                    return Err(invalid("settlements.outcome", "is missing", 0, 0));
-                }
-                Asked::Done => Outcome::Done,
-                Asked::Retry => Outcome::Retry(one.reason),
-                Asked::Park => Outcome::Park(one.reason),
-            };
-            settled.push((receipt, outcome));
-        }
-        // The first shard refuses the receipts that no shard has handed out.
-        let shards = self.gateway.shards();
-        let mut parts = Vec::new();
-        for shard in shards.iter().skip(1) {
-            let own: Vec<_> =
-                settled.extract_if(.., |(one, _)| one.dot.origin.shard == shard.id()).collect();
-            parts.extend((!own.is_empty()).then_some((shard, own)));
-        }
-        parts
-            .extend((!settled.is_empty() || parts.is_empty()).then_some((shards.first(), settled)));
-        let (group, session_token) = (&group, &session_token);
-        let settle = |(shard, settled)| async move {
-            let mut seen =
-                self.enter_as_member(shard, &call.pass, group, session_token.clone()).await?;
-            Ok::<_, Status>((
-                self.gateway.settle(shard, call, group, settled, &mut seen).await?,
-                seen,
-            ))
-        };
-        let mut refused = Vec::new();
-        let mut context = Context::new();
-        for answer in join_all(parts.into_iter().map(settle).collect::<Vec<_>>()).await {
-            let (too_late, seen) = answer?;
-            refused.extend(too_late);
-            context.merge(&seen);
-        }
-        Ok(v1::SettleResponse {
-            refused: refused.into_iter().map(Into::into).collect(),
-            session_token: SessionToken { context }.encode(),
-        })
     }
 }
 

@@ -558,6 +558,7 @@ fn describe(
             reason: failed.reason.clone(),
             attempts: failed.attempts,
             unix_ms: failed.stamp.unix_ms(),
+            delay_ms: super::refusal::short_ms(failed.delay),
         }
     };
     Ok(v1::DescribeGroupResponse {

@@ -146,14 +146,17 @@ pub(crate) async fn fetch(mut call: Call) -> Answer {
 }
 
 pub(crate) async fn acknowledge(mut call: Call) -> Answer {
-    let mut body = body::read(&call.body)?.object(&["receipts", "outcome", "reason"])?;
+    let mut body =
+        body::read(&call.body)?.object(&["receipts", "outcome", "reason", "delay_ms"])?;
     let outcome = body.optional("outcome", |word| {
         word.choice(&[("done", Outcome::Done), ("retry", Outcome::Retry), ("park", Outcome::Park)])
     })?;
     let outcome = outcome.unwrap_or(Outcome::Done).into();
     let reason: String =
         body.or_default("reason", Field::text)?.chars().take(REASON_CHARS).collect();
-    let settlement = |receipt| v1::Settlement { receipt, outcome, reason: reason.clone() };
+    let delay_ms = body.or_default("delay_ms", Field::count)?;
+    let settlement =
+        |receipt| v1::Settlement { receipt, outcome, reason: reason.clone(), delay_ms };
     let request = v1::SettleRequest {
         group: call.name.clone(),
         settlements: receipts(body.required("receipts")?)?.into_iter().map(settlement).collect(),

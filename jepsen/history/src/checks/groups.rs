@@ -1,5 +1,5 @@
 //! Law of groups: a consumer group settles each event once, skips none, and keeps each stream in order. An output
-//! is written together with the settlement of its input.
+//! is written together with the settlement of its input. If all clocks are right, no delay of a retry is cut short.
 //!
 //! Source: docs/develop/consumer-groups.md; ADR 0020.
 //!
@@ -14,16 +14,50 @@ use anabranch_core::system::SystemStream;
 use super::{Broken, Verdict};
 use crate::case::{Case, Log};
 use crate::evidence::Seen;
-use crate::said::{CONSUMED, GROUP, HANDLED, OF_GROUP};
+use crate::said::{CONSUMED, DELAY, DELAYED, GROUP, HANDLED, OF_GROUP};
 
 /// Follows the group through the log of every region that keeps its records.
 pub fn check(case: &Case<'_>) -> Verdict {
     let mut verdict =
         Verdict::new("groups", "a consumer group settles each event once, and in order");
+    let right = case.evidence.expectations.right_clocks.as_ref();
+    let are_clocks_right = right
+        .is_some_and(|right| case.evidence.regions.keys().all(|name| right.regions.contains(name)));
     for log in case.logs.iter().filter(|log| !case.oracle.purges(log.region)) {
         check_log(&mut verdict, log);
+        if are_clocks_right {
+            check_delays(&mut verdict, log);
+        }
     }
     verdict
+}
+
+fn check_delays(verdict: &mut Verdict, log: &Log<'_>) {
+    let mut due = BTreeMap::new();
+    for seen in log.events() {
+        for named in records(seen) {
+            let delayed = named.strip_prefix(DELAYED);
+            let now = seen.stamp.unix_ms();
+            // After a forced hand-over, a home may not know of the other's delay.
+            if let Some((due, origin)) = due.remove(delayed.unwrap_or(named))
+                && origin == &seen.dot.origin
+            {
+                verdict.check(due <= now, || {
+                    let words = format!("{} settles {named} {} ms early", seen.dot, due - now);
+                    Broken::new(words).dot(&seen.dot)
+                });
+            }
+            due.extend(
+                delayed.map(|dot| (dot, (now + DELAY.as_millis() as u64, &seen.dot.origin))),
+            );
+        }
+    }
+}
+
+/// Returns the entries of a record of the group.
+fn records(seen: &Seen) -> impl Iterator<Item = &str> {
+    let is_ours = SystemStream::of(&seen.stream) == Some(SystemStream::Group(GROUP));
+    payload(seen, OF_GROUP).filter(|_| is_ours).unwrap_or_default().split_whitespace()
 }
 
 fn check_log(verdict: &mut Verdict, log: &Log<'_>) {
@@ -38,10 +72,7 @@ fn check_log(verdict: &mut Verdict, log: &Log<'_>) {
         let broken = |words: String| {
             Broken::new(format!("{} shows {}, {words}", log.name, seen.dot)).dot(&seen.dot)
         };
-        let is_ours = SystemStream::of(&seen.stream) == Some(SystemStream::Group(GROUP));
-        for settled in
-            payload(seen, OF_GROUP).filter(|_| is_ours).unwrap_or_default().split_whitespace()
-        {
+        for settled in records(seen) {
             // The leader also settles long runs of events that are not for the group.
             let Some(lane) = lane_of.get(settled) else { continue };
             let next = waiting.get_mut(lane).and_then(VecDeque::pop_front);
@@ -68,6 +99,7 @@ fn payload<'a>(seen: &'a Seen, kind: &str) -> Option<&'a str> {
 mod tests {
     use super::*;
     use crate::checks::testing::{judge, sound};
+    use crate::evidence::RightClocks;
     use crate::said::Said;
 
     /// Judges a log with two inputs of one stream. Each step is an event that names one of them.
@@ -85,6 +117,24 @@ mod tests {
             log.push(Seen { says: Some(said), stream: format!("$group-{group}"), ..other.clone() });
         }
         judge(check, &evidence)
+    }
+
+    #[test]
+    fn a_delay_that_is_cut_short_is_found() {
+        for (after_ms, broken) in [(2_999, 1), (3_000, 0)] {
+            let mut evidence = sound();
+            let regions = evidence.regions.keys().cloned().collect();
+            evidence.expectations.right_clocks = Some(RightClocks { began_unix_ms: 0, regions });
+            let log = &mut evidence.regions.get_mut("eu").unwrap().regional;
+            let other = log[2].clone();
+            for (prefix, unix_ms) in [(DELAYED, 0), ("", after_ms)] {
+                let payload = format!("{prefix}{}", log[0].dot);
+                let says = Some(Said { kind: OF_GROUP.to_owned(), payload });
+                let stamp = anabranch_core::Stamp::from_unix_ms(1_800_000_000_000 + unix_ms);
+                log.push(Seen { says, stream: format!("$group-{GROUP}"), stamp, ..other.clone() });
+            }
+            assert_eq!(judge(check, &evidence).broken, broken);
+        }
     }
 
     #[test]

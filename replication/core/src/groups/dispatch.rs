@@ -158,12 +158,26 @@ pub struct Dispatch {
     checked: u64,
     /// Number of the group's replays, as last followed.
     replays: Option<u64>,
+    /// Wall time of the creation, since 1970.
+    began: Duration,
 }
 
 impl Dispatch {
     /// Begins to hand out the events of all regions but the `foreign` ones.
     pub(crate) fn without(foreign: impl Iterator<Item = RegionName>) -> Self {
         Self { foreign: foreign.collect(), ..Self::default() }
+    }
+
+    /// Takes the wall time at `now`. Delays end by it, because they outlast a dispatch.
+    pub fn set_clock(&mut self, now: Duration, unix_ms: u64) {
+        self.began = Duration::from_millis(unix_ms).saturating_sub(now);
+    }
+
+    /// Returns the end of the delay that a member has chosen for an event.
+    fn delayed_until(&self, group: &Group, dot: &Dot) -> Option<Duration> {
+        let failed = group.failed.get(dot).filter(|failed| !failed.delay.is_zero())?;
+        let end = Duration::from_millis(failed.stamp.unix_ms()) + failed.delay;
+        Some(end.saturating_sub(self.began))
     }
 
     fn decides(&self, dot: &Dot) -> bool {
@@ -250,6 +264,15 @@ impl Dispatch {
                 self.wake(group, LaneId::of(first.event.lane));
                 continue;
             };
+            // This dispatch may not have seen the failure.
+            if let Some(until) = self.delayed_until(group, &first.event.dot)
+                && now < until
+                && !planted::is(Bug::NewLeaderForgetsDelay)
+            {
+                let lane = LaneId::of(first.event.lane);
+                self.pause(lane, until).events.push_front(first);
+                continue;
+            }
             let goes_alone = is_suspect(group, &first.event.dot);
             if goes_alone && !(leases.is_empty() && request.held.is_empty()) {
                 self.ready.insert(first.nth, first);
@@ -463,15 +486,23 @@ impl Dispatch {
             self.waiting -= usize::from(parked.is_some());
             return self.wake(group, lane);
         }
-        let own = self.give_back(lease);
-        if group.settings.keeps_order() && !planted::is(Bug::RetryWithoutPause) {
-            let doubled = (attempt - 1).min(PAUSE_DOUBLED_MAX);
-            let until = now + PAUSE_FIRST * 2_u32.pow(doubled);
-            own.first = First::Paused(until);
-            self.paused.insert((until, lane));
-        } else {
-            self.wake(group, lane);
+        let pauses = group.settings.keeps_order() && !planted::is(Bug::RetryWithoutPause);
+        let doubled = (attempt - 1).min(PAUSE_DOUBLED_MAX);
+        let usual = pauses.then(|| now + PAUSE_FIRST * 2_u32.pow(doubled));
+        let until = self.delayed_until(group, &lease.receipt.dot).or(usual);
+        self.give_back(lease);
+        match until.filter(|until| now < *until) {
+            Some(until) => _ = self.pause(lane, until),
+            None => self.wake(group, lane),
         }
+    }
+
+    /// Lets a lane wait, of which no event is ready or out. Returns the lane.
+    fn pause(&mut self, lane: LaneId, until: Duration) -> &mut Lane {
+        self.paused.insert((until, lane));
+        let own = self.lanes.entry(lane).or_insert_with(|| Lane::after(0));
+        own.first = First::Paused(until);
+        own
     }
 
     /// Puts the event of a lease back at the front of its lane. Returns the lane.

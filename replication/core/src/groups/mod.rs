@@ -10,6 +10,7 @@
 //! Source: docs/adr/0020-consumer-groups.md.
 
 mod attempts;
+mod delay;
 mod dispatch;
 mod dots;
 mod lane;
@@ -23,6 +24,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use attempts::Attempts;
+pub(crate) use delay::delay_in;
+pub use delay::{DELAY_MAX, with_delay};
 pub use dispatch::{ANSWER_BYTES, CLIENT_GONE, Dispatch, Found, Request, is_suspect};
 
 pub(crate) use record::SETTLED;
@@ -108,6 +111,8 @@ pub struct Failed {
     pub reason: String,
     /// Time of the last failure.
     pub stamp: Stamp,
+    /// Time after `stamp` before which it does not come again. Zero if the member has chosen none.
+    pub delay: Duration,
 }
 
 /// Start of a group: its creation, or its last reset.
@@ -264,7 +269,7 @@ impl Group {
     }
 
     /// Two homes may have settled one event, after a forced hand-over. Then *done* wins, in any order.
-    fn settle(&mut self, receipt: Receipt, outcome: Outcome, stamp: Stamp) {
+    fn settle(&mut self, receipt: Receipt, outcome: Outcome, stamp: Stamp, delay: Duration) {
         let attempts = receipt.attempt;
         let (is_parked, reason) = match outcome {
             Outcome::Done => {
@@ -278,8 +283,9 @@ impl Group {
         if is_parked || planted::is(Bug::RetryPasses) {
             self.passed.insert(receipt.from, &receipt.dot);
         }
-        self.failed
-            .insert(receipt.dot, Failed { lane: receipt.lane, attempts, is_parked, reason, stamp });
+        let delay = if is_parked { Duration::ZERO } else { delay };
+        let failed = Failed { lane: receipt.lane, attempts, is_parked, reason, stamp, delay };
+        self.failed.insert(receipt.dot, failed);
     }
 
     fn change(&mut self, change: Change) {
@@ -342,8 +348,15 @@ impl Groups {
         homed.map(move |(name, group)| group.hand_over(to, is_forced).event(name))
     }
 
-    /// Takes in a record that is held now.
-    pub(crate) fn take(&mut self, name: &str, record: Record, by: &Dot, stamp: Stamp) {
+    /// Takes in a record that is held now, with the delay of its retries.
+    pub(crate) fn take(
+        &mut self,
+        name: &str,
+        record: Record,
+        by: &Dot,
+        stamp: Stamp,
+        delay: Duration,
+    ) {
         match record {
             Record::Started { number, settings, home, after } => {
                 if let Some(start) = self.start(name, number, by, stamp) {
@@ -378,7 +391,7 @@ impl Groups {
                 for (receipt, outcome) in settled {
                     if receipt.start == group.start {
                         group.version += 1;
-                        group.settle(receipt, outcome, stamp);
+                        group.settle(receipt, outcome, stamp, delay);
                     }
                 }
             }

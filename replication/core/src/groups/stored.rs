@@ -12,6 +12,9 @@ use crate::stamp::Stamp;
 
 /// Flag of settings that end with the facts of another protocol.
 const IS_FOREIGN: u8 = 2;
+/// Flags of a failed event. A delayed one ends with its delay.
+const IS_PARKED: u8 = 1;
+const IS_DELAYED: u8 = 2;
 
 impl Groups {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -57,9 +60,16 @@ impl Group {
             put_dot(dot, out);
             out.put_u64(failed.lane);
             out.put_u32(failed.attempts);
-            out.put_byte(failed.is_parked.into());
+            let is_delayed = !failed.delay.is_zero();
+            out.put_byte(
+                if failed.is_parked { IS_PARKED } else { 0 }
+                    | if is_delayed { IS_DELAYED } else { 0 },
+            );
             out.put_slice_with_len(failed.reason.as_bytes());
             out.put_u64(failed.stamp.0);
+            if is_delayed {
+                out.put_u32(failed.delay.as_millis().try_into().unwrap_or(u32::MAX));
+            }
         }
     }
 
@@ -75,13 +85,15 @@ impl Group {
         };
         for _ in 0..reader.count("failed events", Origin::ENCODED_MIN)? {
             let dot = get_dot(reader)?;
-            let failed = Failed {
-                lane: reader.u64("lane")?,
-                attempts: reader.u32("attempts")?,
-                is_parked: reader.byte("parked")? > 0,
-                reason: get_text(reader)?,
-                stamp: Stamp(reader.u64("stamp")?),
-            };
+            let lane = reader.u64("lane")?;
+            let attempts = reader.u32("attempts")?;
+            let flags = reader.byte("parked")?;
+            let reason = get_text(reader)?;
+            let stamp = Stamp(reader.u64("stamp")?);
+            let delay_ms = if flags & IS_DELAYED == 0 { 0 } else { reader.u32("delay")? };
+            let delay = Duration::from_millis(delay_ms.into());
+            let is_parked = flags & IS_PARKED > 0;
+            let failed = Failed { lane, attempts, is_parked, reason, stamp, delay };
             if !(failed.is_parked && planted::is(Bug::ParkedNotInCheckpoint)) {
                 group.failed.insert(dot, failed);
             }

@@ -75,6 +75,8 @@ struct Fate {
     is_done: bool,
     was_parked: bool,
     failures: u32,
+    /// End of the delay that a member has chosen, in milliseconds since 1970.
+    not_before: u64,
 }
 
 struct World {
@@ -105,9 +107,18 @@ impl World {
         self.append(site, record.event(GROUP))
     }
 
+    fn unix_ms(&self) -> u64 {
+        at(0).unix_ms() + self.now.as_millis() as u64
+    }
+
+    fn retry_after(&mut self, site: usize, receipt: Receipt, millis: u64) -> Result<(), Refusal> {
+        let record = Record::Settled(vec![(receipt, Outcome::Retry("later".to_owned()))]);
+        self.append(site, with_delay(record.event(GROUP), Duration::from_millis(millis)))
+    }
+
     fn append(&mut self, site: usize, event: Event) -> Result<(), Refusal> {
+        let unix_ms = self.unix_ms();
         let site = &mut self.sites[site];
-        let unix_ms = at(0).unix_ms() + self.now.as_millis() as u64;
         let (command, mut verdicts) =
             site.sequencer.sequence(unix_ms, &site.region, vec![event.into()]).unwrap();
         site.on_their_way.extend(command);
@@ -135,17 +146,25 @@ impl World {
             && let event = &placed.bundle.events()[0]
             && let Ok(Record::Settled(settled)) = Record::read(&event.kind, &event.payload)
         {
-            settled.into_iter().for_each(|(receipt, outcome)| self.enter(receipt, &outcome));
+            let delay_ms = event.metadata().first().map_or(0, |(_, ms)| ms.parse().unwrap());
+            let not_before =
+                if delay_ms == 0 { 0 } else { placed.bundle.stamp().unix_ms() + delay_ms };
+            for (receipt, outcome) in settled {
+                self.enter(receipt, &outcome, not_before);
+            }
         }
     }
 
-    fn enter(&mut self, receipt: Receipt, outcome: &Outcome) {
+    fn enter(&mut self, receipt: Receipt, outcome: &Outcome, not_before: u64) {
         let fate = self.fates.entry(receipt.dot).or_default();
         assert!(!fate.is_done, "an event is settled after it was done");
         assert_eq!(receipt.attempt, fate.failures + 1, "only the owner settles");
         match outcome {
             Outcome::Done => fate.is_done = true,
-            Outcome::Retry(_) if receipt.attempt < ATTEMPTS => fate.failures += 1,
+            Outcome::Retry(_) if receipt.attempt < ATTEMPTS => {
+                fate.failures += 1;
+                fate.not_before = not_before;
+            }
             Outcome::Retry(_) | Outcome::Park(_) => {
                 *fate = Fate { was_parked: true, ..Fate::default() }
             }
@@ -195,6 +214,7 @@ impl World {
             (dispatch, self.now, group.home.epoch)
         });
         let now = self.now - began;
+        dispatch.set_clock(now, self.unix_ms());
         dispatch.hear(now, &group, request);
         if let Some(read) = dispatch.wants(now, &group, request.credits) {
             let new = self.sites[nth].orders().filter(|(dot, _)| !read.covers_dot(dot));
@@ -226,6 +246,7 @@ impl World {
     fn check_delivery(&self, site: &Site, receipt: &Receipt) {
         let fate = self.fates.get(&receipt.dot);
         assert!(fate.is_none_or(|fate| !fate.is_done), "progress goes back");
+        assert!(fate.is_none_or(|fate| fate.not_before <= self.unix_ms()), "a delay is cut short");
         if fate.is_some_and(|fate| fate.was_parked) {
             return;
         }
@@ -258,7 +279,8 @@ impl World {
         }
         let outcome = match self.rng.random_range(0..10) {
             0 => Outcome::Park("bad".to_owned()),
-            1..5 => Outcome::Retry("later".to_owned()),
+            1 => return drop(self.retry_after(site, receipt, 2_500)),
+            2..5 => Outcome::Retry("later".to_owned()),
             _ => Outcome::Done,
         };
         let _ = self.write(site, &Record::Settled(vec![(receipt, outcome)]));
@@ -361,6 +383,40 @@ fn pauses_double_until_the_event_is_parked_and_its_stream_continues() {
     assert_eq!(world.fetch_after(0)[0].dot.seq, Seq(3));
     let (dot, parked) = world.sites[1].group().parked().next().unwrap();
     assert_eq!((dot.seq, parked.attempts, parked.reason.len()), (Seq(2), ATTEMPTS, REASON_BYTES));
+}
+
+#[test]
+fn a_delay_replaces_the_pause_and_outlasts_the_leader() {
+    for (millis, is_leader_lost) in [(10, false), (5_000, false), (5_000, true)] {
+        let mut world = World::new(0, false);
+        (0..2).for_each(|_| world.produce(0, "order-1"));
+        let first = world.fetch_after(300).remove(0);
+        world.retry_after(0, first.clone(), millis).unwrap();
+        world.flush();
+        if is_leader_lost {
+            world.sites[0] = Site::of(&world.sites[0].region, world.sites[0].log.clone());
+        }
+        assert_eq!(world.fetch_after(millis - 1), []);
+        assert_eq!(world.fetch_after(1), [Receipt { attempt: 2, ..first }]);
+    }
+}
+
+#[test]
+fn other_streams_pass_a_delayed_event_and_a_replay_has_no_delay() {
+    let mut world = World::new(0, false);
+    world.produce(0, "order-1");
+    for millis in [300, 1_000, 1_000] {
+        let receipt = world.fetch_after(millis).remove(0);
+        let is_last = receipt.attempt == ATTEMPTS;
+        world.retry_after(0, receipt, if is_last { 3_600_000 } else { 1_000 }).unwrap();
+    }
+    world.flush();
+    world.replay(0);
+    let replayed = world.fetch_after(1_000).remove(0);
+    world.retry_after(0, replayed, 3_600_000).unwrap();
+    world.produce(0, "order-2");
+    let other = world.fetch_after(0);
+    assert_eq!(Vec::from_iter(other.iter().map(|one| one.attempt)), [1]);
 }
 
 #[test]
@@ -529,6 +585,7 @@ fn of_two_creations_the_earlier_one_counts_in_any_order() {
                 started(1, time == 1),
                 &Dot { origin: origin("eu"), seq: Seq(time) },
                 at(time),
+                Duration::ZERO,
             );
         }
         assert!(groups.named(GROUP).unwrap().settings.is_regional);
@@ -547,7 +604,7 @@ fn a_long_run_of_other_events_is_passed_but_not_an_event_before_it() {
         cut(&[("eu", 20_000)]),
     );
     let (receipt, outcome) = dispatch.sweep(Duration::from_secs(1), &group).remove(0);
-    group.settle(receipt, outcome, at(1));
+    group.settle(receipt, outcome, at(1), Duration::ZERO);
     assert!(!group.has_passed(&dot));
     assert_eq!(group.skip(&cut(&[("eu", 5)])), cut(&[("eu", 20_000)]));
     assert_eq!(dispatch.sweep(Duration::from_secs(2), &group), []);
@@ -567,7 +624,7 @@ fn only_a_group_of_another_protocol_hands_out_two_events_of_a_stream_at_once() {
     for (record, at_once) in [(started(1, false), 1), (foreign(), 2)] {
         let dot = |seq| Dot { origin: origin("eu"), seq: Seq(seq) };
         let mut groups = Groups::default();
-        groups.take(GROUP, record, &dot(1), at(1));
+        groups.take(GROUP, record, &dot(1), at(1), Duration::ZERO);
         let group = groups.named(GROUP).unwrap();
         let mut dispatch = Dispatch::new(group, &world.sites[0].region);
         let request = Request { member: 1, number: 1, held: Vec::new(), credits: 9 };
@@ -604,17 +661,27 @@ fn many_receipts_come_back_whatever_their_neighbours_share() {
 fn recorded_records_keep_their_bytes() {
     let dot = Dot { origin: origin("eu"), seq: Seq(9) };
     let mut groups = Groups::default();
-    groups.take(GROUP, started(1, false), &dot, at(1));
+    groups.take(GROUP, started(1, false), &dot, at(1), Duration::ZERO);
     let start = groups.named(GROUP).unwrap().start;
     let receipt = Receipt { dot: dot.clone(), attempt: 2, from: Seq(7), lane: 5, start };
     assert_eq!(Receipt::decode(recorded("group-receipt", &receipt.encode())), Ok(receipt.clone()));
     let outcomes = [Outcome::Retry("later".into()), Outcome::Park("bad".into()), Outcome::Done];
     let settled = outcomes.map(|outcome| (receipt.clone(), outcome));
-    groups.take(GROUP, Record::Settled(settled[..2].to_vec()), &dot, at(2));
+    groups.take(GROUP, Record::Settled(settled[..2].to_vec()), &dot, at(2), Duration::ZERO);
     let mut bytes = Vec::new();
     groups.encode(&mut bytes);
     let mut reader = crate::codec::Reader::new(recorded("checkpoint-8-groups", &bytes));
     assert_eq!(Groups::decode(&mut reader).as_ref(), Ok(&groups));
+    let mut delayed = Groups::default();
+    delayed.take(GROUP, started(1, false), &dot, at(1), Duration::ZERO);
+    let retry = Record::Settled(settled[..1].to_vec());
+    let metadata = with_delay(retry.event(GROUP), Duration::from_secs(60)).metadata;
+    assert_eq!(metadata, [("delay-ms".to_owned(), "60000".to_owned())].into());
+    delayed.take(GROUP, retry, &dot, at(2), delay_in([("delay-ms", "60000")].into_iter()));
+    let mut bytes = Vec::new();
+    delayed.encode(&mut bytes);
+    let mut reader = crate::codec::Reader::new(recorded("checkpoint-groups-delayed", &bytes));
+    assert_eq!(Groups::decode(&mut reader), Ok(delayed));
     for (file, record) in [
         ("group-started", started(1, true)),
         ("group-started-foreign", foreign()),

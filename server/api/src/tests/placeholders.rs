@@ -202,6 +202,7 @@ impl Member {
             receipt: delivery.receipt.clone(),
             outcome: outcome.into(),
             reason: SECRET.into(),
+            delay_ms: 0,
         };
         let request = v1::SettleRequest {
             group: "care".into(),

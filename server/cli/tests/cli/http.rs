@@ -300,6 +300,25 @@ fn a_member_retries_an_event_and_acknowledges_it_with_an_append() {
 }
 
 #[test]
+fn only_a_retry_takes_a_delay_of_up_to_a_week() {
+    let (_node, http) = alone();
+    http.send("PUT", "groups/g", r#"{"category":"a"}"#).json(200);
+    http.post("streams/a-1", ONE).json(200);
+    let fetch = |_| {
+        http.post("groups/g/fetch", r#"{"member":"m"}"#).json(200)["deliveries"].get(0).cloned()
+    };
+    let receipts = json!([(0..60).find_map(fetch).unwrap()["receipt"]]);
+    let ack = |outcome: &str, delay_ms: u64| {
+        let body = json!({ "receipts": receipts, "outcome": outcome, "delay_ms": delay_ms });
+        http.post("groups/g/ack", &body.to_string())
+    };
+    ack("done", 1).refuses(400, "invalid");
+    ack("retry", 604_800_001).json(400);
+    assert_eq!(ack("retry", 604_800_000).json(200)["refused"], json!([]));
+    assert_eq!((0..2).find_map(fetch), None);
+}
+
+#[test]
 fn a_fetch_passes_over_events_that_were_deleted_while_they_waited() {
     let (_node, http) = alone();
     http.send("PUT", "groups/g", r#"{"category":"a"}"#).json(200);

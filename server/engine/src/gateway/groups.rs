@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anabranch_base::env::blocking;
+use anabranch_base::env::{Clock, blocking};
 use anabranch_core::format::Feature;
 use anabranch_core::groups::{
-    Dispatch, Found, Group, GroupRefused, Outcome, Receipt, Record, Request, Why,
+    Dispatch, Found, Group, GroupRefused, Outcome, Receipt, Record, Request, Why, with_delay,
 };
 use anabranch_core::refusal::Invalid;
 use anabranch_core::region::Region;
@@ -72,6 +72,7 @@ pub(super) struct Dispatches {
 
 /// Request of a member, at the leader.
 struct Claim<'a> {
+    clock: &'a dyn Clock,
     shard: &'a Shard,
     name: &'a str,
     running: Arc<Running>,
@@ -171,17 +172,19 @@ impl Gateway {
         request: &Request,
         receipts: &[Receipt],
     ) -> Result<(), Refusal> {
-        let claim = Claim { shard, name, running: self.dispatch_for(shard, name)? };
+        let claim =
+            Claim { clock: self.clock(), shard, name, running: self.dispatch_for(shard, name)? };
         claim.with(|dispatch, _, group| dispatch.take_back(group, request, receipts))
     }
 
     fn hear<'a>(
-        &self,
+        &'a self,
         shard: &'a Shard,
         name: &'a str,
         request: &Request,
     ) -> Result<Claim<'a>, ClaimError> {
-        let claim = Claim { shard, name, running: self.dispatch_for(shard, name)? };
+        let claim =
+            Claim { clock: self.clock(), shard, name, running: self.dispatch_for(shard, name)? };
         if !claim.with(|dispatch, now, group| dispatch.hear(now, group, request))? {
             return Err(Refusal::too_many(
                 format!("members of group {name}"),
@@ -235,7 +238,7 @@ impl Gateway {
     }
 
     /// Ends attempts of a group. Adds the records to `seen`, which this node must hold. Returns the settlements
-    /// that had no effect.
+    /// that had no effect. Retries come after `delay`, or after the group's own pause if it is zero.
     ///
     /// # Errors
     /// As [`append`](Self::append). Some of the attempts may have ended all the same.
@@ -246,6 +249,7 @@ impl Gateway {
         call: &Call,
         name: &str,
         mut open: Vec<(Receipt, Outcome)>,
+        delay: Duration,
         seen: &mut Context,
     ) -> Result<Vec<GroupRefused>, Failed> {
         let mut refused = Vec::new();
@@ -263,7 +267,8 @@ impl Gateway {
                 continue;
             }
             failures::hide_reasons(shard, &mut batch).await?;
-            let record = Submission::from(Record::Settled(batch.clone()).event(name));
+            let record =
+                Submission::from(with_delay(Record::Settled(batch.clone()).event(name), delay));
             match self
                 .append(call.clone().to(shard), Append { seen: seen.clone(), ..record.into() })
                 .await
@@ -330,7 +335,10 @@ impl Claim<'_> {
             if era != self.running.era {
                 return Err(Refusal::no_leader(format!("group {} has just changed", self.name)));
             }
-            Ok(work(&mut self.running.dispatch.lock(), self.running.began.elapsed(), group))
+            let mut dispatch = self.running.dispatch.lock();
+            let now = self.running.began.elapsed();
+            dispatch.set_clock(now, self.clock.unix_ms());
+            Ok(work(&mut dispatch, now, group))
         })
     }
 

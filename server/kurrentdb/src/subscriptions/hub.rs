@@ -336,6 +336,7 @@ impl Member {
                 receipt: receipt.clone(),
                 outcome: outcome.into(),
                 reason: reason.to_owned(),
+                delay_ms: 0,
             }
         };
         let settlements: Vec<_> =

@@ -83,7 +83,8 @@ async fn park(data: &Data, group: String, id: &[u8], failing: Failing) -> Answer
     let moved_on = || Failure::bad(format!("{stream} has moved on, so nothing was parked"));
     let mut fetched = data.groups().fetch(seize).await?.into_inner();
     let Delivery { receipt, .. } = fetched.deliveries.pop().ok_or_else(moved_on)?;
-    let settlements = vec![Settlement { receipt, outcome: Outcome::Park as i32, reason }];
+    let settlements =
+        vec![Settlement { receipt, outcome: Outcome::Park as i32, reason, delay_ms: 0 }];
     let request = SettleRequest { group, settlements, session_token: fetched.session_token };
     let refused = data.groups().settle(request).await?.into_inner().refused;
     if refused.is_empty() { Ok(Json(json!({}))) } else { Err(moved_on()) }

@@ -65,8 +65,12 @@ pub fn one(group: DescribeGroupResponse, is_json: bool) -> Result<String> {
         parked.iter().map(|one| ("parked", one)).chain(failing.iter().map(|one| ("failed", one)))
     {
         let ParkedEvent { stream, r#type: kind, reason, attempts, .. } = one;
+        let due = match one.delay_ms {
+            0 => String::new(),
+            delay_ms => format!(", delayed until {}", utc(one.unix_ms + u64::from(delay_ms))),
+        };
         let line = format!(
-            "{}  {stream}  {kind}  {state} at {} in attempt {attempts}: {reason}",
+            "{}  {stream}  {kind}  {state} at {} in attempt {attempts}{due}: {reason}",
             dot_of(one)?,
             utc(one.unix_ms)
         );
@@ -116,5 +120,6 @@ fn parked_as_json(one: &ParkedEvent) -> Result<Value> {
         "reason": one.reason,
         "attempts": one.attempts,
         "unix_ms": one.unix_ms,
+        "delay_ms": one.delay_ms,
     }))
 }
