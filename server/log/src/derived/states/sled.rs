@@ -65,6 +65,17 @@ impl Shared {
         self.database.guarded(|| self.database.states().flush().map(|_| ()))
     }
 
+    /// Returns true if none of the changes would change anything. Call it only inside `guarded`.
+    fn holds(&self, changes: &[Change]) -> Result<bool, ::sled::Error> {
+        for (key, state) in changes {
+            let wanted = state.as_ref().map(|state| sealed(key, state));
+            if self.database.states().get(key)?.as_deref() != wanted.as_deref() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Returns the keys after `after` with their values. Iterate only inside `guarded`.
     fn range(
         &self,
@@ -111,7 +122,11 @@ impl States for SledStates {
         let _alone = database.write()?;
         let unseen = wholeness.write();
         self.shared.usable(&unseen)?;
-        if let Err(reason) = database.guarded(|| database.states().apply_batch(batch)) {
+        // Views save their progress at intervals, and sled would write even an unchanged one.
+        let apply = || {
+            if self.shared.holds(changes)? { Ok(()) } else { database.states().apply_batch(batch) }
+        };
+        if let Err(reason) = database.guarded(apply) {
             unseen.lose();
             return Err(failed(reason));
         }

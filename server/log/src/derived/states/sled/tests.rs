@@ -27,6 +27,22 @@ fn sled_keeps_the_contract() {
     check(&open(folder.path()));
 }
 
+/// Views save their progress at intervals, also on an idle node.
+#[test]
+#[expect(clippy::disallowed_methods, reason = "sled does not use our `Disk`")]
+fn a_write_that_changes_nothing_leaves_the_files_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    let states = open(folder.path());
+    let changes = [put(b"progress", b"7"), (b"gone".to_vec(), None)];
+    states.write(&changes).unwrap();
+    let file = || std::fs::read(folder.path().join(DATABASE).join("db")).unwrap();
+    let before = file();
+    states.write(&changes).unwrap();
+    assert!(file() == before);
+    states.write(&[put(b"progress", b"7"), put(b"gone", b"")]).unwrap();
+    assert_eq!(states.get(b"gone"), Ok(state("")));
+}
+
 #[test]
 fn a_value_that_was_changed_cut_or_misplaced_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
