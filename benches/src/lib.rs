@@ -10,6 +10,7 @@ pub mod aggregates;
 pub mod backup;
 pub mod baseline;
 pub mod catch_up;
+pub mod commands;
 pub mod compare;
 pub mod cpu;
 pub mod disasters;

@@ -1,8 +1,8 @@
 //! Load generator. Its commands are listed by `cargo run --release -p anabranch-bench -- --help`.
 
 use anabranch_bench::{
-    absence, ageing, aggregates, backup, compare, disasters, distance, floors, groups, growth,
-    instructions, load, overload, security, served, subscribers, suite,
+    absence, ageing, aggregates, backup, commands, compare, disasters, distance, floors, groups,
+    growth, instructions, load, overload, security, served, subscribers, suite,
 };
 use clap::{Parser, Subcommand};
 
@@ -46,6 +46,8 @@ enum What {
     Security(security::SecurityArgs),
     /// Measures consumer groups: their rate beside NATS and Redis, idle groups, and the death of the leader.
     Groups(groups::GroupsArgs),
+    /// Measures a command on a short and a long stream, with and without a cached state.
+    Commands,
     /// Measures very many subscriptions, of which half stop reading.
     Subscribers(subscribers::SubscribersArgs),
     /// Offers ten times the sustainable rate, and measures what another caller notices.
@@ -87,6 +89,7 @@ fn main() -> anyhow::Result<()> {
             What::Security(args) => security::run(&args).await,
             What::Away(args) => absence::away(&args).await,
             What::Backup(args) => backup::run(&args).await,
+            What::Commands => commands::run().await,
             What::Groups(args) => groups::run(&args).await,
             What::Subscribers(args) => subscribers::run(&args).await,
             What::Overload(args) => overload::run(args).await,

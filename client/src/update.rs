@@ -14,9 +14,40 @@ use crate::error::{AppendError, ReadError};
 use crate::event::{Event, NewEvent};
 use crate::groups::Delivery;
 use crate::query::{Condition, EventQuery};
+use crate::read::From;
 use crate::retry::Backoff;
+use crate::state_cache::{ByState, Ends, StateCache};
 
-type Decide<'a> = Box<dyn FnMut(&[Event]) -> Vec<NewEvent> + Send + 'a>;
+/// Decision of an update. It may remember the beginning of the stream.
+pub(crate) trait Decider: Send {
+    /// Returns true if it cannot decide by a query.
+    fn needs_stream(&self) -> bool {
+        false
+    }
+    /// Returns the ends of the events that it remembers.
+    fn resume(&mut self, _stream: &str) -> Option<Ends> {
+        None
+    }
+    /// Returns the events to append. If `is_resumed`, `events` has only those after the remembered ones.
+    fn decide(&mut self, events: &[Event], is_resumed: bool) -> Vec<NewEvent>;
+}
+
+impl<D: FnMut(&[Event]) -> Vec<NewEvent> + Send> Decider for D {
+    fn decide(&mut self, events: &[Event], _: bool) -> Vec<NewEvent> {
+        self(events)
+    }
+}
+
+/// Events of a stream, for one round.
+struct History {
+    events: Vec<Event>,
+    /// True if they follow those that the decider remembers.
+    is_resumed: bool,
+    /// Revision after the last event.
+    end: u64,
+    /// True if the client's own region has sent them all.
+    is_of_own_region: bool,
+}
 
 /// Reasons why an update failed.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +66,7 @@ pub enum UpdateError {
 pub struct Update<'a> {
     client: Client,
     stream: String,
-    decide: Decide<'a>,
+    decider: Box<dyn Decider + 'a>,
     query: Option<EventQuery>,
     strict: bool,
     upcast: bool,
@@ -56,10 +87,25 @@ impl Client {
         stream: impl Into<String>,
         decide: impl FnMut(&[Event]) -> Vec<NewEvent> + Send + 'a,
     ) -> Update<'a> {
+        self.update_by(stream.into(), Box::new(decide))
+    }
+
+    /// Does as [`update`](Self::update), but `decide` gets the stream's state. If `cache` has one, only the newer
+    /// events are read. It cannot be combined with a [query](Update::query).
+    pub fn update_state<'a, S: Default + Send>(
+        &self,
+        stream: impl Into<String>,
+        cache: &'a StateCache<S>,
+        decide: impl FnMut(&S) -> Vec<NewEvent> + Send + 'a,
+    ) -> Update<'a> {
+        self.update_by(stream.into(), Box::new(ByState::new(cache, decide)))
+    }
+
+    fn update_by<'a>(&self, stream: String, decider: Box<dyn Decider + 'a>) -> Update<'a> {
         Update {
             client: self.clone(),
-            stream: stream.into(),
-            decide: Box::new(decide),
+            stream,
+            decider,
             query: None,
             strict: false,
             upcast: false,
@@ -104,6 +150,9 @@ impl<'a> Update<'a> {
 
     async fn run(mut self) -> Result<Option<Appended>, UpdateError> {
         match self.query.take() {
+            Some(_) if self.decider.needs_stream() => {
+                Err(AppendError::invalid("query", "has no cached state; use `update`").into())
+            }
             Some(query) => self.by_query(query).await,
             None if self.strict => Err(AppendError::invalid("strict", "needs a query").into()),
             None => self.by_revision().await,
@@ -117,7 +166,7 @@ impl<'a> Update<'a> {
             let read_at = Instant::now();
             let read = self.whole(self.client.read_query(query.clone()));
             let (history, cursor) = read.collect_with_cursor().await?;
-            let events = (self.decide)(&history);
+            let events = self.decider.decide(&history, false);
             if self.has_given_up_after(read_at) {
                 continue;
             }
@@ -140,15 +189,15 @@ impl<'a> Update<'a> {
         let mut refused = None;
         loop {
             let read_at = Instant::now();
-            let (history, is_of_own_region) = self.read().await?;
-            let seen = history.last().map_or(0, |last| last.revision + 1);
+            let History { events, is_resumed, end: seen, is_of_own_region } =
+                self.history().await?;
             let mut next = seen;
             // Reads hide the stream's last revisions if they are deleted. Revisions differ between regions.
             if refused == Some(seen) && (is_of_own_region || self.expect_elsewhere) {
                 next +=
                     self.client.count_deleted(&self.stream, seen, self.expect_elsewhere).await?;
             }
-            let events = (self.decide)(&history);
+            let events = self.decider.decide(&events, is_resumed);
             if self.has_given_up_after(read_at) {
                 continue;
             }
@@ -166,16 +215,42 @@ impl<'a> Update<'a> {
         }
     }
 
-    /// Returns the events, and true if the client's own region has sent them all.
-    async fn read(&mut self) -> Result<(Vec<Event>, bool), ReadError> {
-        let mut events = self.whole(self.client.read_stream(&self.stream)).events();
+    async fn history(&mut self) -> Result<History, ReadError> {
+        if let Some(ends) = self.decider.resume(&self.stream)
+            && let Some(newer) = self.read_after(&ends).await?
+        {
+            return Ok(newer);
+        }
+        self.read(self.client.read_stream(&self.stream)).await
+    }
+
+    /// Returns the events after remembered ones, unless some of those are lost or deleted.
+    async fn read_after(&mut self, ends: &Ends) -> Result<Option<History>, ReadError> {
+        let head = self.read(self.client.read_stream(&self.stream).limit(1)).await?;
+        if !head.is_of_own_region || head.events.first() != Some(&ends.first) {
+            return Ok(None);
+        }
+        let from = From::Revision(ends.last.revision);
+        let mut tail = self.read(self.client.read_stream(&self.stream).from(from)).await?;
+        if tail.events.first() != Some(&ends.last) {
+            return Ok(None);
+        }
+        tail.events.remove(0);
+        // A deletion in another region can spare the first event.
+        let has_marker = tail.events.iter().any(|event| event.kind.starts_with('$'));
+        Ok((!has_marker).then_some(History { is_resumed: true, ..tail }))
+    }
+
+    async fn read(&mut self, read: crate::Read) -> Result<History, ReadError> {
+        let mut events = self.whole(read).events();
         let mut history = Vec::new();
         let mut is_of_own_region = true;
         while let Some(event) = events.next().await {
             history.push(event?);
             is_of_own_region &= events.region() == Some(&self.client.home().name);
         }
-        Ok((history, is_of_own_region))
+        let end = history.last().map_or(0, |last| last.revision + 1);
+        Ok(History { events: history, is_resumed: false, end, is_of_own_region })
     }
 
     /// Sets the options of a read. A decision on a placeholder would ignore its event.

@@ -1,5 +1,6 @@
 //! Users, permissions, quotas and the audit log, at real nodes.
 
+mod applications;
 mod certificates;
 mod conditions;
 mod exports;
@@ -13,6 +14,7 @@ mod quotas;
 mod readers;
 mod recipes;
 mod tricks;
+mod webhook;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;

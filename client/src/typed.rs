@@ -1,0 +1,95 @@
+//! Events as the variants of an enum. A variant's name is the event's type, and its content is the payload.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde::de::{self, DeserializeOwned, Error as _, Visitor};
+use serde_json::value::RawValue;
+use serde_json::{Error, json};
+
+use crate::event::{Event, NewEvent, event};
+
+impl NewEvent {
+    /// Returns the event for a variant of an enum. [`Event::decode`] reads it.
+    ///
+    /// # Errors
+    /// If `T` is not an enum with serde's default tagging, or the value cannot be written as JSON.
+    pub fn of<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, Error> {
+        variants::<T>()?;
+        let text = serde_json::to_string(value)?;
+        if let Ok(unit) = serde_json::from_str::<String>(&text) {
+            return event(unit).json(&json!({}));
+        }
+        let mut tagged: BTreeMap<String, &RawValue> = serde_json::from_str(&text)?;
+        let (kind, content) = tagged.pop_first().ok_or_else(not_an_enum::<T>)?;
+        event(kind).json(&content)
+    }
+}
+
+impl Event {
+    /// Returns the variant of the enum `T` that the event's type names. Returns `None` for any other type, such as the
+    /// marker of a deletion.
+    ///
+    /// # Errors
+    /// If the payload does not fit the variant, is [withheld](Self::is_withheld) or is [forgotten](Self::is_forgotten),
+    /// or if `T` is not an enum with serde's default tagging.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
+        if !variants::<T>()?.contains(&&*self.kind) && !self.is_withheld() {
+            return Ok(None);
+        }
+        let kind = json!(self.kind);
+        if let Ok(unit) = T::deserialize(&kind) {
+            return Ok(Some(unit));
+        }
+        let decoded = if self.is_forgotten() {
+            Err(Error::custom("its payload is forgotten; check `is_forgotten` first"))
+        } else {
+            self.json().and_then(|content: Box<RawValue>| {
+                serde_json::from_str(&format!("{{{kind}:{content}}}"))
+            })
+        };
+        decoded.map(Some).map_err(|error| {
+            Error::custom(format!(
+                "{} at revision {} of {}: {error}",
+                self.kind, self.revision, self.stream
+            ))
+        })
+    }
+}
+
+fn not_an_enum<T>() -> Error {
+    let name = std::any::type_name::<T>();
+    Error::custom(format!("{name} must be an enum without `tag` or `untagged`; or use `json`"))
+}
+
+/// Returns the names of the variants, which an enum tells its deserializer.
+fn variants<T: DeserializeOwned>() -> Result<&'static [&'static str], Error> {
+    let mut names = None;
+    let _ = T::deserialize(Listener(&mut names));
+    names.ok_or_else(not_an_enum::<T>)
+}
+
+struct Listener<'a>(&'a mut Option<&'static [&'static str]>);
+
+impl<'de> de::Deserializer<'de> for Listener<'_> {
+    type Error = de::value::Error;
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Self::Error> {
+        *self.0 = Some(variants);
+        self.deserialize_any(visitor)
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+        Err(Self::Error::custom("it has no value"))
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map struct identifier ignored_any
+    }
+}
