@@ -3,6 +3,7 @@
 mod consume;
 mod kafka;
 mod show;
+mod webhook;
 
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ pub enum Command {
     /// Create a consumer group; does nothing if it exists with the same settings
     Create(Create),
     Consume(consume::Args),
+    Webhook(webhook::Args),
     /// List all groups; Kafka groups are named kafka:NAME
     List {
         /// Print JSON, one group per line
@@ -211,6 +213,7 @@ fn place(text: &str) -> Result<Place, String> {
 pub async fn run(command: Command) -> Result<Exit> {
     let said = match command {
         Command::Consume(args) => return consume::run(args).await,
+        Command::Webhook(args) => return webhook::run(args).await,
         Command::Create(args) => create(args).await?,
         Command::List { json, connect } => {
             let client = connect.client().await?;

@@ -100,7 +100,8 @@ pub fn with_member(object: &Value, name: &str, value: String) -> String {
     format!("{{{}}}", members.collect::<Vec<_>>().join(","))
 }
 
-fn as_json(event: &Event) -> String {
+/// Returns an event as a JSON object.
+pub fn as_json(event: &Event) -> String {
     let data = compact(serde_json::from_slice(&event.payload).unwrap_or(RawValue::NULL));
     let (tags, metadata) = split_tags(&event.metadata);
     let mut line = json!({

@@ -1,0 +1,113 @@
+//! The HTTP request for one event, and the meaning of its answer.
+
+use std::time::Duration;
+
+use anabranch_client::Event;
+use anabranch_server::env::{Clock, SystemClock};
+use anyhow::{Context, Result, bail};
+use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
+use reqwest::{Client, Response, Url, redirect};
+
+use super::signing::Secrets;
+use crate::commands::WrongUsage;
+use crate::commands::print::as_json;
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+/// Bytes of an answer that are read, so that its connection can be used again.
+const ANSWER_BYTES: usize = 64 * 1024;
+
+#[derive(Debug, Clone, Copy)]
+pub enum Cause {
+    /// The target takes no events now.
+    Down { retry_after: Duration },
+    /// The target wants no more events.
+    Gone,
+    /// Either the event or the target is at fault.
+    Unclear,
+}
+
+pub struct Failure {
+    pub cause: Cause,
+    /// Text for the group's record. It has neither the URL nor the answer's body, which may hold secrets.
+    pub reason: String,
+}
+
+pub struct Target {
+    http: Client,
+    url: Url,
+    secrets: Secrets,
+    clock: SystemClock,
+}
+
+impl Target {
+    pub fn new(url: &str, secrets: Secrets) -> Result<Self> {
+        let url = Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
+        let Some(url) = url else {
+            bail!(WrongUsage(
+                "the URL must begin with http:// or https://, and name a host".to_owned()
+            ));
+        };
+        // This fails only if a provider is installed already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut http = Client::builder()
+            .user_agent("anabranch")
+            .redirect(redirect::Policy::none())
+            .connect_timeout(CONNECT_WITHIN);
+        if url.scheme() == "http" {
+            // The system may have no root certificates.
+            http = http.tls_certs_only([]);
+        }
+        let http = http.build().context("load the root certificates")?;
+        Ok(Self { http, url, secrets, clock: SystemClock::new() })
+    }
+
+    pub async fn post(&self, event: &Event, within: Duration) -> Result<(), Failure> {
+        let id = event.dot.to_string();
+        let unix_s = self.clock.unix_ms() / 1_000;
+        let body = as_json(event);
+        let request = self
+            .http
+            .post(self.url.clone())
+            .timeout(within)
+            .header(CONTENT_TYPE, "application/json")
+            .header("webhook-signature", self.secrets.sign(&id, unix_s, &body))
+            .header("webhook-id", id)
+            .header("webhook-timestamp", unix_s);
+        let mut answer = request.body(body).send().await.map_err(unanswered)?;
+        let cause = match answer.status().as_u16() {
+            200..300 => None,
+            410 => Some(Cause::Gone),
+            // A proxy also answers 502 or 504 for one event that makes the target crash or hang.
+            429 | 503 => Some(Cause::Down { retry_after: self.retry_after(&answer) }),
+            _ => Some(Cause::Unclear),
+        };
+        let mut bytes = 0;
+        while bytes < ANSWER_BYTES
+            && let Ok(Some(chunk)) = answer.chunk().await
+        {
+            bytes += chunk.len();
+        }
+        cause.map_or(Ok(()), |cause| Err(Failure { cause, reason: answer.status().to_string() }))
+    }
+
+    /// Reads the header `Retry-After`, which has seconds or a date.
+    fn retry_after(&self, answer: &Response) -> Duration {
+        let text = answer.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let text = text.unwrap_or_default();
+        let seconds = text.parse().ok().or_else(|| {
+            let until = chrono::DateTime::parse_from_rfc2822(text).ok()?.timestamp();
+            u64::try_from(until).ok()?.checked_sub(self.clock.unix_ms() / 1_000)
+        });
+        Duration::from_secs(seconds.unwrap_or(0))
+    }
+}
+
+fn unanswered(error: reqwest::Error) -> Failure {
+    // After the connection is made, the event may be the one that makes the target hang or crash.
+    let cause = if error.is_connect() {
+        Cause::Down { retry_after: Duration::ZERO }
+    } else {
+        Cause::Unclear
+    };
+    Failure { cause, reason: anyhow::Error::from(error.without_url()).root_cause().to_string() }
+}

@@ -1,0 +1,209 @@
+//! `groups webhook` and delayed retries, as a user with TLS and a password.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Stdio;
+use std::sync::{Arc, Mutex};
+
+use anabranch_client::{Group, Outcome};
+use serde_json::Value;
+use tokio::process::{Child, Command};
+use tokio::time::sleep;
+
+use super::*;
+use crate::groups::{lag_falls_to, only};
+
+const SECRET: &str = "whsec_YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4";
+
+#[derive(Default)]
+struct Site {
+    /// Status for all posts; 0 drops the connection. With 200, an event of the type `Bad` gets 500.
+    status: u16,
+    posts: usize,
+    /// Revisions that were accepted, by stream.
+    accepted: BTreeMap<String, Vec<u64>>,
+}
+
+#[derive(Clone)]
+struct Target {
+    url: String,
+    site: Arc<Mutex<Site>>,
+}
+
+impl Target {
+    fn start(status: u16) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/hook", listener.local_addr().unwrap());
+        let target = Self { url, site: Arc::new(Mutex::new(Site { status, ..Site::default() })) };
+        let serving = target.clone();
+        std::thread::spawn(move || {
+            listener.incoming().for_each(|one| _ = serving.answer(one.unwrap()))
+        });
+        target
+    }
+
+    fn answer(&self, mut stream: TcpStream) -> Option<()> {
+        let mut reader = BufReader::new(&stream);
+        let head =
+            reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+        let head: Vec<_> = head.collect();
+        let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name));
+        let mut body = vec![0; header("content-length: ")?.parse().unwrap()];
+        reader.read_exact(&mut body).ok()?;
+        let event: Value = serde_json::from_slice(&body).unwrap();
+        assert_eq!(header("webhook-id: "), event["dot"].as_str());
+        let site = &mut *self.site.lock().unwrap();
+        site.posts += 1;
+        let status = if site.status == 200 && event["type"] == "Bad" { 500 } else { site.status };
+        if status == 200 {
+            let stream = event["stream"].as_str().unwrap().to_owned();
+            site.accepted.entry(stream).or_default().push(event["revision"].as_u64().unwrap());
+        }
+        (status > 0).then_some(())?;
+        write!(stream, "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").ok()
+    }
+
+    /// Answers with this status, until so many more posts have come.
+    async fn answers(&self, status: u16, posts: usize) {
+        let before = {
+            let mut site = self.site.lock().unwrap();
+            site.status = status;
+            site.posts
+        };
+        let polled = async {
+            while self.site.lock().unwrap().posts < before + posts {
+                sleep(Duration::from_millis(2)).await;
+            }
+        };
+        tokio::time::timeout(SOON, polled).await.expect("posts come");
+    }
+}
+
+/// Returns the group `hook` of the category `order`, as its consumer sees it.
+async fn group(node: &Node, attempts: u32) -> Group {
+    node.done(&format!(
+        "groups create hook --category order --attempts {attempts} --ack-timeout 10"
+    ));
+    node.user("hook", &["consume order"]).await.group("hook")
+}
+
+fn webhook(node: &Node, url: &str) -> Child {
+    let mut command =
+        Command::from(anabranch(["groups", "webhook", "hook", url, "--user", "hook"]));
+    let is_certificate = |name: &str| name.ends_with("_CERT") || name.ends_with("_KEY");
+    command.envs(node.variables().into_iter().filter(|(name, _)| !is_certificate(name)));
+    command.env("ANABRANCH_WEBHOOK_SECRET", SECRET).stderr(Stdio::piped());
+    command.kill_on_drop(true).spawn().unwrap()
+}
+
+async fn parked(group: &Group) -> Vec<String> {
+    group.describe(None).await.unwrap().parked.into_iter().map(|one| one.stream).collect()
+}
+
+/// With one attempt, any failure that is held against an event parks it.
+#[tokio::test]
+async fn no_kind_of_outage_parks_an_event() {
+    let (_dir, node) = Node::alone();
+    let group = group(&node, 1).await;
+    let root = node.root();
+    let target = Target::start(200);
+    let _webhook = webhook(&node, &target.url);
+    for (round, status) in (1..).zip([500, 400, 0, 503, 502, 302, 429]) {
+        target.answers(status, 0).await;
+        let appending = async {
+            for stream in 0..20 {
+                root.append(format!("order-{stream}"), event("Placed")).await.unwrap();
+            }
+        };
+        tokio::join!(target.answers(status, 2), appending);
+        target.answers(status, 1).await;
+        target.answers(200, 20).await;
+        lag_falls_to(&group, 0).await;
+        assert_eq!(parked(&group).await, [""; 0], "{status}");
+        let accepted = target.site.lock().unwrap().accepted.clone();
+        assert_eq!(Vec::from_iter(accepted.into_values()), vec![Vec::from_iter(0..round); 20]);
+    }
+}
+
+#[tokio::test]
+async fn streams_keep_their_order_through_kills_of_the_webhook_and_the_node() {
+    let (_dir, mut node) = Node::alone();
+    let group = group(&node, 10).await;
+    for stream in 0..20 {
+        node.root().append(format!("order-{stream}"), vec![event("Placed"); 50]).await.unwrap();
+    }
+    let target = Target::start(200);
+    let mut first = webhook(&node, &target.url);
+    target.answers(200, 100).await;
+    let _second = webhook(&node, &target.url);
+    first.kill().await.unwrap();
+    target.answers(200, 100).await;
+    target.answers(500, 5).await;
+    node.process.kill();
+    node.process.spawn(anabranch::<&str>([]));
+    target.answers(200, 0).await;
+    lag_falls_to(&group, 0).await;
+    assert_eq!(parked(&group).await, [""; 0]);
+    let mut accepted = target.site.lock().unwrap().accepted.clone();
+    accepted.values_mut().for_each(Vec::dedup);
+    assert_eq!(Vec::from_iter(accepted.into_values()), vec![Vec::from_iter(0..50); 20]);
+}
+
+#[tokio::test]
+async fn events_that_always_fail_are_parked_and_let_the_others_pass() {
+    let (_dir, node) = Node::alone();
+    let group = group(&node, 2).await;
+    let root = node.root();
+    for stream in 0..20 {
+        root.append(format!("order-bad{stream}"), event("Bad")).await.unwrap();
+    }
+    let target = Target::start(200);
+    let _webhook = webhook(&node, &target.url);
+    let mut good = 0;
+    let writing = async {
+        while parked(&group).await.len() < 20 {
+            root.append("order-good", event("Placed")).await.unwrap();
+            good += 1;
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(SOON * 2, writing).await.expect("they are parked");
+    lag_falls_to(&group, 0).await;
+    assert!(parked(&group).await.iter().all(|stream| stream.starts_with("order-bad")));
+    assert_eq!(target.site.lock().unwrap().accepted["order-good"], Vec::from_iter(0..good));
+}
+
+#[tokio::test]
+async fn a_target_that_is_gone_or_not_a_url_ends_the_webhook() {
+    let (_dir, node) = Node::alone();
+    let group = group(&node, 1).await;
+    node.done("append order-1 Placed");
+    for (url, words) in [(&*Target::start(410).url, "410 Gone"), ("localhost:80", "http://")] {
+        let ended = webhook(&node, url).wait_with_output().await.unwrap();
+        assert!(!ended.status.success() && text(&ended.stderr).contains(words), "{ended:?}");
+    }
+    assert_eq!(only(&group.member()).await.attempt, 1);
+}
+
+#[tokio::test]
+async fn the_delay_of_a_retry_outlasts_a_kill_of_the_node() {
+    let (_dir, mut node) = Node::alone();
+    let group = group(&node, 10).await;
+    let member = group.member();
+    for (stream, delay) in [("order-1", Duration::MAX), ("order-2", Duration::from_millis(1))] {
+        node.done(&format!("append {stream} Placed"));
+        let delivery = only(&member).await;
+        let outcome = delivery.retry_after(delay, "later");
+        assert_eq!(member.settle(&[(delivery.receipt, outcome)]).await.unwrap(), []);
+    }
+    node.process.kill();
+    node.process.spawn(anabranch::<&str>([]));
+    let again = only(&member).await;
+    assert_eq!((&*again.event.stream, again.attempt), ("order-2", 2));
+    member.settle(&[(again.receipt, Outcome::Done)]).await.unwrap();
+    assert!(member.fetch(10).await.unwrap().is_empty());
+    assert!(node.done("groups describe hook").contains("in attempt 1, delayed until"));
+    node.done("groups park hook order-1");
+    assert_eq!(parked(&group).await, ["order-1"]);
+}
