@@ -19,6 +19,8 @@ OTHERS = [
 ]
 PAGE = (Path(__file__).parents[1] / "docs/deploy/kubernetes.md").read_text()
 EXAMPLES = [yaml.safe_load(block.split("```")[0]) for block in PAGE.split("```yaml")[1:]]
+WEBHOOKS = yaml.safe_load((Path(__file__).parents[1] / "docs/develop/webhooks.md").read_text().split("```yaml")[1].split("```")[0])
+HOOK = {"url": "http://shop/hook?a=$(B)", "secret": "hook"}
 # Values that must render, with the number of objects that come out.
 GOOD = {
     "defaults": ({}, 8),
@@ -42,6 +44,8 @@ GOOD = {
         11,
     ),
     "restore": ({"firstNode": 4, "restore": {"from": "/b", "as": "installation", "until": "2026-03-10"}}, 10),
+    "a webhook, as in the manual": (WEBHOOKS, 11),
+    "webhooks without TLS": ({"access": False, "webhooks": {"a": HOOK, "b": HOOK | {"replicas": 0, "maxReplicas": 2}}}, 11),
     "recovery": ({"restore": {"as": "region", "survivor": 3}}, 9),
     "node ports": (
         {
@@ -94,6 +98,8 @@ BAD = [
     ({"restore": {"as": "region", "survivor": 4}}, "no such node"),
     ({"firstNode": 4, "restore": {"from": "/b"}}, "restore.as"),
     ({"commonLabels": {"app.kubernetes.io/name": "mine"}}, "app.kubernetes.io/name"),
+    ({"webhooks": {"a": {"url": "http://shop"}}}, "secret"),
+    ({"webhooks": {"a": HOOK | {"replicas": 3, "maxReplicas": 2}}}, "webhooks.a.maxReplicas"),
     ({"probes": {"ready": {}}}, "ready"),
     ({"patches": [{"kind": "Statefulset", "patch": {}}]}, "kind"),
     ({"patches": [{"kind": "Service", "name": "us", "patch": {}}]}, "there is no Service us"),
@@ -116,6 +122,8 @@ def main(folder: str, binary: str) -> None:
     check_adapted(folder)
     check_patches(folder)
     print("a company's values and patches reach their objects")
+    check_webhook(folder, binary)
+    print("a webhook's pod has valid arguments, and no key of the region")
     check_tenants(folder, binary)
     print("two installations share no object, address or CA")
 
@@ -176,6 +184,20 @@ def check_patches(folder: str) -> None:
     assert render(folder, {"patches": patches}) == wanted
 
 
+def check_webhook(folder: str, binary: str) -> None:
+    of_kind = {item["kind"]: item for item in render(folder, WEBHOOKS)}
+    deployment, scaled = of_kind["Deployment"], of_kind["ScaledObject"]["spec"]
+    assert scaled["scaleTargetRef"]["name"] == deployment["metadata"]["name"] and "replicas" not in deployment["spec"]
+    assert scaled["triggers"][0]["authenticationRef"]["name"] == of_kind["TriggerAuthentication"]["metadata"]["name"]
+    pod = deployment["spec"]["template"]["spec"]
+    assert pod["volumes"][0]["secret"]["items"] == [{"key": "ca.crt", "path": "ca.crt"}]
+    (container,) = pod["containers"]
+    env = {each["name"]: each["value"] for each in container["env"]}
+    # The command gets as far as the first file, which only the pod has.
+    ended = subprocess.run([binary, *container["args"]], env=env, capture_output=True, text=True)
+    assert "read /webhook/signing-secret" in ended.stderr, ended.stderr
+
+
 def check_tenants(folder: str, binary: str) -> None:
     """Runs the manual's commands for two installations, and renders the region `eu` of each."""
     commands = [line.split()[1:] for line in PAGE.splitlines() if line.startswith("anabranch init ") and "--out" in line]
@@ -205,8 +227,8 @@ def check_objects(objects: list[dict]) -> None:
     of_kind = {item["kind"]: item for item in objects}
     pods = of_kind["StatefulSet"]["spec"]["template"]["metadata"]["labels"]
     for item in objects:
-        # Kubernetes has no schemas for what the Prometheus operator adds.
-        if not item["apiVersion"].startswith("monitoring.coreos.com/"):
+        # Kubernetes has no schemas for what the Prometheus operator and KEDA add.
+        if not item["apiVersion"].startswith(("monitoring.coreos.com/", "keda.sh/")):
             kubernetes_validate.validate(item, KUBERNETES, strict=True)
         selector = item["spec"].get("selector", {}) if "spec" in item else {}
         if item["kind"] in ("Service", "PodDisruptionBudget"):
@@ -214,7 +236,7 @@ def check_objects(objects: list[dict]) -> None:
             # This one is set by Kubernetes.
             wanted = {name: value for name, value in wanted.items() if name != "apps.kubernetes.io/pod-index"}
             assert wanted.items() <= pods.items(), (item["metadata"]["name"], wanted)
-        if item["kind"] in ("Job", "CronJob"):
+        if item["kind"] in ("Job", "CronJob", "Deployment"):
             labels = item["spec"].get("jobTemplate", item)["spec"]["template"]["metadata"]["labels"]
             assert not of_kind["StatefulSet"]["spec"]["selector"]["matchLabels"].items() <= labels.items(), labels
     if "ServiceMonitor" in of_kind:

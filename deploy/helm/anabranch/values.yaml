@@ -93,6 +93,19 @@ verify:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
+# Consumers that post the events of a group to a URL (docs/develop/webhooks.md), by name.
+#   billing:
+#     url: https://billing.example.com/hook
+#     # Secret with signing-secret. With access control, it also has tls.crt and tls.key of a user who may consume the group.
+#     secret: billing-webhook
+#     group: billing     # Default: the name.
+#     concurrency: 16    # Posts of one pod at a time.
+#     replicas: 1
+#     maxReplicas: 0     # Above 0, KEDA scales from `replicas` up to this.
+#     lagThreshold: 100  # Waiting events for which KEDA asks for one pod.
+#     resources: {}
+webhooks: {}
+
 restore:
   # What was lost: region or installation. While it is set, no node runs, and a job fills the volume of `firstNode`.
   as: ""
