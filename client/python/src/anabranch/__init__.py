@@ -5,10 +5,12 @@ from ._client import Client
 from ._conflicts import Conflicts, EventRun, FoundConflict, Policy
 from ._dots import Dot, LostEvents
 from ._errors import (
-    AnabranchError, ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused,
-    RegionsShort, Unavailable, Unknown, Withheld, WriteLost,
+    AnabranchError, Behind, ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused,
+    RegionsShort, RetryAfter, Unavailable, Unknown, Withheld, WriteLost,
 )
+from ._projection import Projection
 from ._query import Condition, EventQuery, QueryItem
+from ._states import StateCache
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order, Placeholder,
     RetryKey, Standing, Tls, event,
@@ -20,10 +22,11 @@ from .v1.retention_pb2 import RetentionRule
 from .v1.transactions_pb2 import Transaction
 
 __all__ = [
-    "Aggregate", "AnabranchError", "Appended", "AsyncClasses", "AsyncClient", "AsyncConflicts", "Batch", "Classes",
-    "Client", "Comparison", "Condition", "ConditionFailed", "Conflict", "Conflicts", "Delivery", "Dot", "Erasure",
-    "Event", "EventQuery", "EventRun", "Expected", "Forgotten", "FoundConflict", "GivenUp", "GroupRefused",
+    "Aggregate", "AnabranchError", "Appended", "AsyncClasses", "AsyncClient", "AsyncConflicts", "Batch", "Behind",
+    "Classes", "Client", "Comparison", "Condition", "ConditionFailed", "Conflict", "Conflicts", "Delivery", "Dot",
+    "Erasure", "Event", "EventQuery", "EventRun", "Expected", "Forgotten", "FoundConflict", "GivenUp", "GroupRefused",
     "HomedCategory", "Invalid", "Login", "LostEvents", "NewEvent", "NoDefinition", "Order", "Park", "Placeholder",
-    "Policy", "QueryItem", "Refused", "RegionsShort", "ResidencyRule", "RetentionRule", "RetryKey", "Standing", "Tls",
-    "Transaction", "Unavailable", "Unknown", "Withheld", "WriteLost", "event",
+    "Policy", "Projection", "QueryItem", "Refused", "RegionsShort", "ResidencyRule", "RetentionRule", "RetryAfter",
+    "RetryKey", "Standing", "StateCache", "Tls", "Transaction", "Unavailable", "Unknown", "Withheld", "WriteLost",
+    "event",
 ]

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar, overload
 
 from ._awaited import awaited, call, iterated
 from ._classes import Classes
@@ -14,9 +14,13 @@ from ._client import Client
 from ._conflicts import Conflicts
 from ._errors import AnabranchError
 from ._query import EventQuery
+from ._states import StateCache
 from ._threads import start
 from ._types import Appended, Delivery, Event, NewEvent
-from ._update import Update
+from ._update import Update, listed
+
+S = TypeVar("S")
+Decided = Iterable[NewEvent] | Awaitable[Iterable[NewEvent]]
 
 
 class AsyncConflicts:
@@ -105,15 +109,25 @@ class AsyncClient:
         """Returns the calls that manage the homes of categories."""
         return AsyncClasses(self._blocking.classes())
 
+    @overload
     async def update(
-        self, stream: str | EventQuery,
-        decide: Callable[[list[Event]], Iterable[NewEvent] | Awaitable[Iterable[NewEvent]]], *,
-        upcast: bool = False, strict: bool = False, **options: Any,
+        self, stream: str, decide: Callable[[S], Decided], *, upcast: bool = False, cache: StateCache[S], **options: Any
+    ) -> Appended | None: ...
+    @overload
+    async def update(
+        self, stream: str | EventQuery, decide: Callable[[list[Event]], Decided], *, upcast: bool = False,
+        strict: bool = False, **options: Any,
+    ) -> Appended | None: ...
+    async def update(
+        self, stream: str | EventQuery, decide: Callable[[Any], Decided], *, upcast: bool = False,
+        strict: bool = False, cache: StateCache[Any] | None = None, **options: Any,
     ) -> Appended | None:
         """Does as `Client.update`. `decide` runs in this task, and may be a coroutine function."""
-        update = Update(self._blocking, stream, upcast, strict, options)
+        update = Update(self._blocking, stream, upcast, strict, cache, options)
         while not update.is_done:
-            await call(update.append, await _result(decide, await call(update.read)))
+            with update.basis(await call(update.read)) as basis:
+                decided = listed(await _result(decide, basis))
+            await call(update.append, decided)
         return update.appended
 
     async def consume(

@@ -7,13 +7,12 @@ import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from dataclasses import replace
-from decimal import Decimal
-from typing import Any
+from typing import Any, TypeVar, overload
 from uuid import UUID
 
 import grpc
 
-from . import _cursors, _regions
+from . import _cursors, _json, _regions
 from ._attempts import Attempts, refusal_of
 from ._calls import Calls, Method
 from ._classes import Classes
@@ -26,13 +25,15 @@ from ._nodes import Node, Nodes
 from ._process import PerProcess
 from ._query import TAG_PREFIX, Condition, EventQuery, texts, wire_condition, wire_query
 from ._session import Session
+from ._states import StateCache
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order, RetryKey, Tls,
 )
-from ._update import Update
+from ._update import Update, listed
 from ._waits import blocking, finish, nested
 from .v1 import aggregates_pb2, events_pb2, groups_pb2, residency_pb2, retention_pb2, transactions_pb2, types_pb2
 
+S = TypeVar("S")
 # Default of a name. It differs from None, which is usually a value that is missing by mistake.
 _OMITTED: Any = object()
 # Longest time that a node waits for other regions to confirm an erasure.
@@ -201,9 +202,19 @@ class Client:
                 raise attempts.outcome(refused) from None
         return await self._send(key, [], self._calls.timeout, attempts)
 
+    @overload
+    def update(
+        self, stream: str, decide: Callable[[S], Iterable[NewEvent]], *, upcast: bool = False, cache: StateCache[S],
+        **options: Any,
+    ) -> Appended | None: ...
+    @overload
     def update(
         self, stream: str | EventQuery, decide: Callable[[list[Event]], Iterable[NewEvent]], *, upcast: bool = False,
         strict: bool = False, **options: Any,
+    ) -> Appended | None: ...
+    def update(
+        self, stream: str | EventQuery, decide: Callable[[Any], Iterable[NewEvent]], *, upcast: bool = False,
+        strict: bool = False, cache: StateCache[Any] | None = None, **options: Any,
     ) -> Appended | None:
         """Reads a stream, and appends the events that `decide` returns for it. Returns None if there are none.
 
@@ -211,10 +222,14 @@ class Client:
         It raises `Withheld` if the region lacks a payload. `options` are those of `append`.
 
         A query in place of the stream is read, and becomes the `Condition` of the append, with `strict`.
+
+        With a `cache`, `decide` gets the stream's state, and must not change it. Only new events are then read.
         """
-        update = Update(self, stream, upcast, strict, options)
+        update = Update(self, stream, upcast, strict, cache, options)
         while not update.is_done:
-            update.append(decide(update.read()))
+            with update.basis(update.read()) as basis:
+                decided = listed(decide(basis))
+            update.append(decided)
         return update.appended
 
     @blocking
@@ -322,8 +337,11 @@ class Client:
         with_conflicts: bool = False,
         with_health: bool = False,
         payloads_required: bool | None = None,
+        from_end: bool = False,
     ) -> Generator[Batch, None, None]:
         """Yields existing and new events, from the start or after `cursor`. Reconnects without a time limit.
+
+        With `from_end` and no cursor, it leaves out the events that exist when its first batch is requested.
 
         Raises `Invalid` if the cursor is of another order, or its selection left out events that this one wants.
 
@@ -336,6 +354,8 @@ class Client:
         request.with_conflicts = with_conflicts
         if cursor:
             request.cursor = cursor
+        elif from_end:
+            request.end.SetInParent()
         attempts = self._calls.attempts(timeout=math.inf)
         health = Health()
         method = _reading(request, attempts, payloads_required)
@@ -374,17 +394,24 @@ class Client:
     @blocking
     async def create_group(
         self, group: str, *, category: str = "", regional: bool = False, timeout: float = 30, attempts: int = 10,
-        home: str = "",
+        home: str = "", types: Sequence[str] = (), cursor: bytes | None = None, from_end: bool = False,
     ) -> None:
         """Creates a consumer group for a category, or else for all streams. Repeating it has no effect.
 
         A member has `timeout` for an event. After `attempts` failures, the event is parked. With `regional`, each
         region hands out the events that were written there. Otherwise the region `home` hands out all events.
+
+        With `types`, it has only such events. It begins after `cursor`, or else at the start, or the end with `from_end`.
         """
         if category is None:
             raise TypeError("category is None; leave it out to select all streams")
         settings = {"category": category, "regional": regional, "timeout_ms": _ms(timeout), "attempts": attempts}
         request = groups_pb2.CreateGroupRequest(group=group, settings=settings, home=home)
+        request.settings.filter.types.extend(texts("types", types))
+        if cursor:
+            request.start.cursor = cursor
+        elif from_end:
+            request.start.end.SetInParent()
         await self._calls.write(lambda node: node.groups.Create, request)
 
     def consume(
@@ -393,8 +420,9 @@ class Client:
     ) -> None:
         """Calls `handler` for the events of a group. Reconnects without a time limit until `stop` is set.
 
-        If the handler returns, the event is done. `Park` parks it, and any other exception retries it. After `stop`,
-        this settles the present events and leaves the group. If no node answers then, it raises `Unavailable`.
+        If the handler returns, the event is done. `Park` parks it, `RetryAfter` delays it, and any other exception
+        retries it. After `stop`, this settles the present events and leaves the group. If no node answers then, it
+        raises `Unavailable`.
 
         If the handler returns a coroutine or a future, its result counts. A generator raises `TypeError`.
 
@@ -423,7 +451,7 @@ class Client:
         With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes,
         and indexes refer to its lists.
         """
-        texts = [json.dumps(each) for each in operations]
+        texts = [_json.dumps(each, allow_nan=True) for each in operations]
         request = aggregates_pb2.PrepareRequest(stream=stream, operations=texts, observed=observed)
         answer, _ = await self._calls.ask(lambda node: node.aggregates.Prepare, request)
         return NewEvent(stream, answer.event.type, answer.event.payload, dict(answer.event.metadata))
@@ -476,7 +504,7 @@ class Client:
         """
         request = aggregates_pb2.QueryRequest(category=category, select=texts("select", select), top=top)
         for field, comparison, value in where:
-            text = str(value) if isinstance(value, Decimal) else json.dumps(value)
+            text = _json.dumps(value, allow_nan=True)
             request.conditions.add(field=field, comparison=comparison, value=text.encode())
         while True:
             page = finish(self._calls.call(lambda node: node.aggregates.Query, request))
@@ -685,6 +713,11 @@ def _selection(
 def _new_event(new: NewEvent) -> events_pb2.NewEvent:
     if getattr(new, "payload", None) is None:
         raise TypeError(f"this {type(new).__name__} is not an event with a payload; make one with `event`")
+    if new.id and not hasattr(new.id, "bytes"):
+        raise TypeError(f"id must be a UUID, such as uuid.UUID(text), not {new.id!r}")
+    for key, value in (new.metadata or {}).items():
+        if not isinstance(key, str | bytes) or not isinstance(value, str | bytes):
+            raise TypeError(f"metadata must map strings to strings, not {key!r} to {value!r}")
     id = new.id.bytes if new.id else b""
     wire = events_pb2.NewEvent(stream=new.stream, type=new.type, payload=new.payload, metadata=new.metadata, id=id)
     for tag in getattr(new, "tags", ()):

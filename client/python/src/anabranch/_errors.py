@@ -116,3 +116,20 @@ class RegionsShort(AnabranchError):
 
 class Park(Exception):
     """Sign from a handler of `Client.consume` to put its event aside. The message is the reason."""
+
+
+class RetryAfter(Exception):
+    """Sign from a handler of `Client.consume` to get its event again only after so many seconds. Its stream waits.
+
+    It uses up an attempt, as any retry does. A delay of more than 7 days counts as 7 days.
+    """
+
+    def __init__(self, seconds: float, reason: str = "") -> None:
+        if not isinstance(seconds, int | float) or not seconds >= 0:
+            raise ValueError(f"seconds must be a number from 0, not {seconds!r}")
+        super().__init__(reason or f"{seconds} s")
+        self.seconds = seconds
+
+
+class Behind(AnabranchError):
+    """A projection has not caught up with a session in time."""

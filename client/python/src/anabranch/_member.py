@@ -1,4 +1,5 @@
 """A member of a consumer group. One thread fetches events, and workers handle and settle them."""
+import math
 import secrets
 import threading
 import time
@@ -11,7 +12,7 @@ from queue import SimpleQueue
 from typing import Any
 
 from ._calls import Calls, Method
-from ._errors import GroupRefused, Park, Refused, Unavailable
+from ._errors import GroupRefused, Park, Refused, RetryAfter, Unavailable
 from ._handler import Finisher, NotRun
 from ._nodes import Node
 from ._waits import finish
@@ -21,6 +22,8 @@ from .v1.groups_pb2 import Delivery, FetchRequest, Settlement, SettleRequest
 PAUSE = 0.1
 # Most events that a node lets a member hold.
 HELD_MAX = 500
+# Longest delay of a retry.
+DELAY_MAX = 7 * 86_400
 
 
 class Member:
@@ -147,5 +150,7 @@ def _handle(handler: Callable[[Delivery], object], delivery: Delivery) -> Settle
     except Exception as error:
         outcome = Settlement.PARK if isinstance(error, Park) else Settlement.RETRY
         reason = f"{type(error).__name__}: {error}"[:256].encode(errors="replace").decode()
-        return Settlement(receipt=delivery.receipt, outcome=outcome, reason=reason)
+        # On the wire, zero stands for the group's own pause.
+        delay_ms = max(1, math.ceil(min(error.seconds, DELAY_MAX) * 1000)) if isinstance(error, RetryAfter) else 0
+        return Settlement(receipt=delivery.receipt, outcome=outcome, reason=reason, delay_ms=delay_ms)
     return Settlement(receipt=delivery.receipt, outcome=Settlement.DONE)

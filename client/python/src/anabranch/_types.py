@@ -1,18 +1,21 @@
 """Values that calls take and return."""
 import base64
+import builtins
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from types import EllipsisType
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar, cast, overload
 from uuid import UUID
 
+from . import _json
 from ._dots import Dot, LostEvents
 from ._errors import Withheld
 from ._query import TAG_PREFIX, texts
 from .v1 import events_pb2
 
+T = TypeVar("T")
 # Condition on a stream. A number is the revision of its last event.
 Expected = int | Literal["no_stream", "exists"]
 Order = Literal["regional", "global"]
@@ -69,17 +72,24 @@ class NewEvent:
 
 
 def event(
-    stream: str, type: str, data: Any, *, metadata: Mapping[str, str] | None = None, id: UUID | None = None,
-    subject: str | EllipsisType = ..., tags: Sequence[str] = (),
+    stream: str, type: str | object, data: Any = ..., *, metadata: Mapping[str, str] | None = None,
+    id: UUID | None = None, subject: str | EllipsisType = ..., tags: Sequence[str] = (),
 ) -> NewEvent:
-    """Returns an event with `data` as its JSON payload. `Client.forget(subject)` erases that payload."""
+    """Returns an event with `data` as its JSON payload. `Client.forget(subject)` erases that payload.
+
+    An instance of a dataclass or a Pydantic model can stand for `type` and `data`. The name of its class is the type.
+    """
+    if data is ... and _json.is_event_class(type.__class__):
+        type, data = type.__class__.__name__, type
+    if data is ... or not isinstance(type, str | bytes):
+        raise TypeError("event needs a type and its data, or an instance of a dataclass or a Pydantic model")
     if subject is not ...:
         # A subject that is missing by mistake would store a payload that cannot be erased.
         if not isinstance(subject, str):
             raise TypeError(f"subject must be a string, not {subject!r}")
         metadata = {**(metadata or {}), "$subject": subject}
-    payload = json.dumps(data, separators=(",", ":"), allow_nan=False).encode()
-    return NewEvent(stream, type, payload, {"content-type": "application/json", **(metadata or {})}, id, tags)
+    payload = _json.dumps(data).encode()
+    return NewEvent(stream, cast(str, type), payload, {"content-type": "application/json", **(metadata or {})}, id, tags)
 
 
 @dataclass(frozen=True)
@@ -124,13 +134,38 @@ class Event:
             return None
         return Placeholder(json.loads(self.payload)["type"], self.metadata["$withheld"].split(","))
 
-    def json(self) -> Any:
-        """Parses the payload as JSON. Raises `Withheld` if the event is a placeholder."""
+    def json(self, *, exact: bool = False) -> Any:
+        """Parses the payload as JSON. With `exact`, fractions are `Decimal`s. Raises `Withheld` for a placeholder."""
+        self._check_held()
+        return json.loads(self.payload, parse_float=Decimal if exact else None)
+
+    @overload
+    def decode(self, *classes: "builtins.type[T]") -> T | None: ...
+    @overload
+    def decode(self, *classes: object) -> Any: ...
+    def decode(self, *classes: object) -> Any:
+        """Returns an instance of the class that the event's type names, or None if there is no such class.
+
+        `classes` are dataclasses, Pydantic models or unions of those. Raises `Withheld` for a placeholder, and
+        `ValueError` if the payload does not fit or is forgotten.
+        """
+        named = {each.__name__: each for each in _json.classes_in(*classes)}
+        self._check_held()
+        if self.type not in named:
+            return None
+        place = f"{self.type} at revision {self.revision} of {self.stream}"
+        if self.is_forgotten:
+            raise ValueError(f"{place}: its payload is forgotten; check `is_forgotten` first")
+        try:
+            return _json.load(named[self.type], self.payload)
+        except ValueError as error:
+            raise ValueError(f"{place}: {error}") from error
+
+    def _check_held(self) -> None:
         if placeholder := self.withheld:
             problem = f"this region does not hold the payloads of {self.stream}"
             refusal = events_pb2.Refusal(invalid={"withheld": {"stream": self.stream, "holders": placeholder.regions}})
             raise Withheld(f"{problem}; ask one of their holders: {','.join(placeholder.regions)}", refusal)
-        return json.loads(self.payload)
 
 
 @dataclass(frozen=True)

@@ -1,12 +1,14 @@
 """The rounds of read, decide and append. The caller decides, so that it may block or await."""
 import random
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from ._errors import Conflict
 from ._nodes import Nodes
 from ._query import Condition, EventQuery
+from ._states import Folded, StateCache
 from ._types import Appended, Event, NewEvent
 from ._waits import blocking, finish, nested, sleep
 from .v1.retention_pb2 import DeletedIdsRequest
@@ -15,20 +17,33 @@ if TYPE_CHECKING:
     from ._client import Client
 
 
+def listed(decided: Iterable[NewEvent]) -> list[NewEvent]:
+    """Returns the result of `decide`. A generator must end before another update gets its state."""
+    if not isinstance(decided, Iterable):
+        raise TypeError(f"decide must return a list of events, not {type(decided).__name__}")
+    return list(decided)
+
+
 class Update:
     def __init__(
-        self, client: "Client", stream: str | EventQuery, upcast: bool, strict: bool, options: dict[str, Any]
+        self, client: "Client", stream: str | EventQuery, upcast: bool, strict: bool, cache: StateCache[Any] | None,
+        options: dict[str, Any],
     ) -> None:
         if "expect" in options or "condition" in options:
             raise TypeError("update sets expect or condition itself")
         if strict and not isinstance(stream, EventQuery):
             raise TypeError("strict needs a query in place of the stream")
+        if cache is not None and not (isinstance(cache, StateCache) and isinstance(stream, str)):
+            raise TypeError("cache must be a StateCache, and needs a stream, not a query")
         self.is_done = False
         self.appended: Appended | None = None
         self._client = client
         self._stream = stream
         self._upcast = upcast
         self._strict = strict
+        self._cache = cache
+        # State that the events of the last read follow.
+        self._resumed: Folded[Any] | None = None
         self._options = options
         timeout = options.get("timeout")
         self._deadline = time.monotonic() + (client._calls.timeout if timeout is None else timeout)
@@ -47,8 +62,13 @@ class Update:
             return history
         regions = self._client._calls.regions
         began = regions.present
-        history = list(self._client.read(self._stream, upcast=self._upcast, payloads_required=True))
-        seen = history[-1].revision + 1 if history else 0
+        self._resumed = self._cache._take(self._stream) if self._cache else None
+        newer = self._read_after(self._resumed) if self._resumed else None
+        if newer is None:
+            self._resumed = None
+        history = self._events() if newer is None else newer
+        last = history[-1] if history else self._resumed.last if self._resumed else None
+        seen = last.revision + 1 if last else 0
         may_move = self._options.get("expect_elsewhere")
         count = seen
         # Reads hide the stream's last revisions if they are deleted. Revisions differ between regions.
@@ -58,12 +78,21 @@ class Update:
         self._unchanged = {"expect": {self._stream: count - 1 if count else "no_stream"}}
         return history
 
+    @contextmanager
+    def basis(self, history: list[Event]) -> Iterator[Any]:
+        """Gives the argument of `decide` for the result of `read`."""
+        if not self._cache:
+            yield history
+            return
+        folded = self._cache._fold(self._resumed, history)
+        try:
+            yield folded.state
+        finally:
+            self._cache._keep(folded)
+
     @blocking
-    async def append(self, decided: Iterable[NewEvent]) -> None:
+    async def append(self, events: list[NewEvent]) -> None:
         """Ends the update, unless the history has changed since `read`."""
-        if not isinstance(decided, Iterable):
-            raise TypeError(f"decide must return a list of events, not {type(decided).__name__}")
-        events = list(decided)
         # The history may have had lost events, and others can take their revisions.
         if self._client._calls.session.gave_up_at > self._read_at:
             return
@@ -76,6 +105,21 @@ class Update:
                 raise
             self._rounds += 1
             await sleep(random.uniform(0, 0.005 * 2 ** min(self._rounds, 6)))
+
+    def _events(self, **options: Any) -> list[Event]:
+        return list(self._client.read(self._stream, upcast=self._upcast, payloads_required=True, **options))
+
+    def _read_after(self, folded: Folded[Any]) -> list[Event] | None:
+        """Returns the events after those of a state, unless some of those are lost or deleted."""
+        regions = self._client._calls.regions
+        # A read from a revision stays in the own region.
+        if not folded.last or self._events(limit=1) != [folded.first] or regions.present is not regions.own:
+            return None
+        tail = self._events(from_revision=folded.last.revision)
+        # A deletion in another region can spare the first event.
+        if tail[:1] != [folded.last] or any(each.type.startswith("$") for each in tail[1:]):
+            return None
+        return tail[1:]
 
     def _count_deleted(self, revision: int, only: Nodes | None) -> int:
         calls = self._client._calls
