@@ -110,9 +110,10 @@ export const readOptions = selecting(
 export const cursorReadOptions = selecting(
   shape<CursorReadOptions>({ ...selection, fromRevision: count, backwards: flag, cursor: bytes, limit: count }),
 );
-export const followOptions = selecting(shape<FollowOptions>({ ...selection, cursor: bytes, withHealth: flag }));
+const start = { cursor: bytes, fromEnd: flag };
+export const followOptions = selecting(shape<FollowOptions>({ ...selection, ...start, withHealth: flag }));
 export const groupOptions = selecting(
-  shape<GroupOptions>({ category: text, regional: flag, timeoutMs: time, attempts: count, home: text }),
+  shape<GroupOptions>({ category: text, regional: flag, timeoutMs: time, attempts: count, home: text, types: texts, ...start }),
 );
 const atOnce = is("a whole number from 1 to 500", (n) => Number.isInteger(n) && Number(n) >= 1 && Number(n) <= 500);
 export const consumeOptions = shape<ConsumeOptions>({ upcast: flag, atOnce });
@@ -132,6 +133,15 @@ export const retentionRule = scoped(
 );
 export const residencyOptions = shape({ keepExisting: flag });
 export const devStoreOptions = shape({ regions: oneOf(1, 3), binary: text, port: count });
+export const functions = each(object, callable);
+export const cacheOptions = shape({ capacity: count });
+export const projectionOptions = selecting(shape(
+  { connect: callable, reset: callable, apply: callable, category: text, types: texts, order: selection.order, upcast: flag },
+  ["connect", "reset", "apply"],
+));
+const domain = is("a host name", (value) => typeof value === "string" && /^[A-Za-z0-9.-]+$/.test(value));
+const maxAgeMs = is("a number of milliseconds from 1", (value) => Number.isFinite(value) && Number(value) >= 1);
+export const cookieOptions = shape({ maxAgeMs, domain });
 export const handOver = scoped(shape({ stream: text, category: text, to: text, epoch: count }, ["to"]));
 
 // An event that was read may be appended again, or lend its id and metadata to a new one.

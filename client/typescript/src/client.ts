@@ -18,6 +18,7 @@ import { Member } from "./member.js";
 import { Aggregates, Events, Groups, refusalOf, Residency, Retention, Transactions } from "./nodes.js";
 import { connect } from "./regions.js";
 import { Session } from "./session.js";
+import type { StateCache } from "./states.js";
 import type {
   AggregateParts, Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, CursorReadOptions, Decide,
   Delivery, Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GivenUp, GiveUpOptions, GroupOptions,
@@ -147,8 +148,11 @@ export class Client {
    * If the stream has changed in between, this begins again. After the time-out it throws `Conflict`.
    * It throws `Withheld` if the region lacks a payload.
    * A query in place of the stream is read, and becomes the `condition` of the append, with `strict`.
+   * With a `cache`, `decide` gets the stream's state, and must not change it. Only new events are then read.
    */
-  update(stream: string | EventQuery, decide: Decide, options: UpdateOptions = {}): Promise<Appended | null> {
+  update<S>(stream: string, decide: Decide<NoInfer<S>>, options: UpdateOptions & { cache: StateCache<S> }): Promise<Appended | null>;
+  update(stream: string | EventQuery, decide: Decide, options?: UpdateOptions): Promise<Appended | null>;
+  update(stream: string | EventQuery, decide: Decide<any>, options: UpdateOptions = {}): Promise<Appended | null> {
     return update(this, this.calls, stream, decide, options);
   }
 
@@ -228,7 +232,7 @@ export class Client {
     let cursor = options.cursor ?? new Uint8Array();
     const attempts = this.calls.attempts({ timeoutMs: Infinity });
     const request = () => ({
-      ...selection, ...payloads(options, attempts), follow: true, cursor: cursor.length > 0 ? cursor : undefined,
+      ...selection, ...payloads(options, attempts), follow: true, ...startOf({ ...options, cursor }),
     });
     const health = new Health();
     const gap = options.withHealth ? null : undefined;
@@ -263,13 +267,14 @@ export class Client {
   /** Creates a consumer group. Repeating it has no effect. */
   async createGroup(group: string, settings: GroupOptions = {}): Promise<void> {
     check.groupOptions("settings", settings);
-    await this.calls.write(Groups.Create, { group, settings, home: settings.home });
+    const { types, home } = settings;
+    await this.calls.write(Groups.Create, { group, settings: { ...settings, filter: { types } }, start: startOf(settings), home });
   }
 
   /**
    * Calls `handler` for the events of a group. Reconnects without a time limit until `stop` is aborted.
-   * If the handler returns, the event is done. `Park` parks it, and any other error retries it. After `stop`,
-   * this settles the present events and leaves the group. If no node answers then, it throws `Unavailable`.
+   * If the handler returns, the event is done. `Park` parks it, `RetryAfter` delays it, and any other error retries it.
+   * After `stop`, this settles the present events and leaves the group. If no node answers then, it throws `Unavailable`.
    */
   async consume(
     group: string,
@@ -509,6 +514,10 @@ export class Client {
 
 function regionOf({ region }: Attempts): { region?: string } {
   return region.name ? { region: region.name } : {};
+}
+
+function startOf({ cursor, fromEnd }: { cursor?: Uint8Array; fromEnd?: boolean }): Pick<ReadRequest, "cursor" | "end"> {
+  return cursor?.length ? { cursor } : fromEnd ? { end: {} } : {};
 }
 
 function payloads({ payloadsRequired }: Selection, attempts: Attempts): ReadRequest {

@@ -1,4 +1,5 @@
 // Errors of the client. No error is both `Refused` and `Unknown`.
+import * as check from "./checks.js";
 import { toDot, toLost } from "./dots.js";
 import type { Refusal__Output as Refusal } from "./generated/anabranch/v1/Refusal.js";
 import type { Appended, Dot, LostEvents, RetryKey } from "./types.js";
@@ -95,3 +96,19 @@ export class RegionsShort extends AnabranchError {
 export class Park extends Error {
   override name = "Park";
 }
+
+/**
+ * Sign from a handler of `Client.consume` to get its event again only after a delay. Its stream waits.
+ * It uses up an attempt, as any retry does. A delay of more than 7 days counts as 7 days.
+ */
+export class RetryAfter extends Error {
+  override name = "RetryAfter";
+
+  constructor(readonly delayMs: number, reason = `${delayMs} ms`) {
+    super(reason);
+    check.time("delayMs", delayMs);
+  }
+}
+
+/** A projection has not caught up with a session in time. */
+export class Behind extends AnabranchError {}

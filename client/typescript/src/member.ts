@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
 import type { Calls, Request, WithToken } from "./calls.js";
-import { GroupRefused, Park, Unavailable } from "./errors.js";
+import { GroupRefused, Park, RetryAfter, Unavailable } from "./errors.js";
 import type { Delivery__Output as Delivery } from "./generated/anabranch/v1/Delivery.js";
 import type { Settlement } from "./generated/anabranch/v1/Settlement.js";
 import { Groups, type Method } from "./nodes.js";
@@ -11,6 +11,8 @@ import type { ConsumeOptions } from "./types.js";
 
 /** Pause between the calls of a busy member, and after a failed call. A new leader waits only 300 ms for members. */
 const PAUSE_MS = 100;
+/** Longest delay of a retry. */
+const DELAY_MS_MAX = 7 * 86_400_000;
 
 type Handler = (delivery: Delivery) => unknown;
 
@@ -124,6 +126,8 @@ async function handle(handler: Handler, delivery: Delivery): Promise<Settlement>
   } catch (error) {
     if (error instanceof NotRun) throw error;
     const reason = Buffer.from(String(error)).toString("utf8", 0, 256);
-    return { receipt, outcome: error instanceof Park ? "PARK" : "RETRY", reason };
+    // On the wire, zero stands for the group's own pause.
+    const delayMs = error instanceof RetryAfter ? Math.max(1, Math.ceil(Math.min(error.delayMs, DELAY_MS_MAX))) : 0;
+    return { receipt, outcome: error instanceof Park ? "PARK" : "RETRY", reason, delayMs };
   }
 }

@@ -93,8 +93,8 @@ export interface AppendOptions {
   failFast?: boolean;
 }
 
-/** Function that takes the events that were read, and returns those to append. It may be called several times. */
-export type Decide = (history: Event[]) => NewEvent[] | Promise<NewEvent[]>;
+/** Function that takes the events that were read, or their state, and returns those to append. It may be called several times. */
+export type Decide<S = Event[]> = (history: S) => NewEvent[] | Promise<NewEvent[]>;
 export type UpdateOptions =
   Omit<AppendOptions, "expect" | "condition"> & Pick<Selection, "upcast"> & Pick<Condition, "strict">;
 
@@ -134,6 +134,8 @@ export interface FollowOptions extends Selection {
   cursor?: Uint8Array;
   /** True: batches tell if the region is cut off. Empty ones then also come while no node answers. */
   withHealth?: boolean;
+  /** True: without a cursor, it leaves out the events that exist when its first batch is requested. */
+  fromEnd?: boolean;
 }
 
 /** Event to append. `event` makes one with a JSON payload. */
@@ -256,6 +258,12 @@ export interface GroupOptions {
   attempts?: number;
   /** Region that hands out the events. Default: the home of the category, or else the region that is asked. */
   home?: string;
+  /** An empty list selects all types. */
+  types?: string[];
+  /** Cursor after which the group begins. */
+  cursor?: Uint8Array;
+  /** True: without a cursor, the group leaves out the events that exist. */
+  fromEnd?: boolean;
 }
 
 export interface ConsumeOptions {

@@ -6,15 +6,23 @@ import * as check from "./checks.js";
 import type { Client } from "./client.js";
 import { Conflict } from "./errors.js";
 import { Retention } from "./nodes.js";
-import type { Appended, AppendOptions, Decide, Event, EventQuery, UpdateOptions } from "./types.js";
+import { type Folded, StateCache } from "./states.js";
+import type { Appended, AppendOptions, Decide, Event, EventQuery, ReadOptions, UpdateOptions } from "./types.js";
 
-/** Function that returns the history, and the option of `append` that refuses it if the history has changed. */
-type Reader = () => Promise<[Event[], AppendOptions]>;
+type Options = UpdateOptions & { cache?: StateCache<any> };
+/**
+ * Function that returns the history, and the option of `append` that refuses it if the history has changed.
+ * If it also returns a state, the history has only the later events.
+ */
+type Reader = () => Promise<[Event[], AppendOptions, Folded<unknown>?]>;
 
 export async function update(
-  client: Client, calls: Calls, target: string | EventQuery, decide: Decide, all: UpdateOptions,
+  client: Client, calls: Calls, target: string | EventQuery, decide: Decide<any>, all: Options,
 ): Promise<Appended | null> {
-  const { upcast: _upcast, strict, ...options } = all;
+  const { upcast: _upcast, strict, cache, ...options } = all;
+  if (cache != null && !(cache instanceof StateCache && typeof target === "string")) {
+    throw new TypeError("cache must be a StateCache, and needs a stream, not a query");
+  }
   check.callable("decide", decide);
   check.appendOptions("options", options);
   if ("expect" in options || "condition" in options) throw new TypeError("update sets expect or condition itself");
@@ -23,8 +31,14 @@ export async function update(
   const read = typeof target === "object" ? queryReader(client, target, all) : streamReader(client, calls, target, all);
   for (let round = 1; ; round += 1) {
     const readAt = performance.now();
-    const [history, unchanged] = await read();
-    const events = await decide(history);
+    const [history, unchanged, resumed] = await read();
+    const folded = cache?.fold(history, resumed);
+    let events;
+    try {
+      events = await decide(folded ? folded.state : history);
+    } finally {
+      if (folded) cache?.keep(folded);
+    }
     check.events("the result of decide", events);
     // The history may have had lost events, and others can take their revisions.
     if (calls.session.gaveUpAt > readAt) continue;
@@ -45,22 +59,42 @@ function queryReader(client: Client, query: EventQuery, { upcast, strict }: Upda
   };
 }
 
-function streamReader(client: Client, calls: Calls, stream: string, { upcast, expectElsewhere }: UpdateOptions): Reader {
+function streamReader(client: Client, calls: Calls, stream: string, { upcast, expectElsewhere, cache }: Options): Reader {
   const { regions } = calls;
+  const read = async (options: ReadOptions = {}) => {
+    const events: Event[] = [];
+    for await (const each of client.read({ stream, upcast, payloadsRequired: true, ...options })) events.push(each);
+    return events;
+  };
+  /** Returns the events after those of a state, unless some of those are lost or deleted. */
+  const readAfter = async ({ first, last }: Folded<unknown>) => {
+    // A read from a revision stays in the own region.
+    if (!isSame((await read({ limit: 1 }))[0], first!) || regions.present !== regions.own) return undefined;
+    const [known, ...newer] = await read({ fromRevision: last!.revision });
+    // A deletion in another region can spare the first event.
+    return isSame(known, last!) && !newer.some((each) => each.type.startsWith("$")) ? newer : undefined;
+  };
   let seenBefore: number | undefined;
   return async () => {
     const began = regions.present;
-    const history: Event[] = [];
-    for await (const each of client.read({ stream, upcast, payloadsRequired: true })) history.push(each);
-    const seen = (history.at(-1)?.revision ?? -1) + 1;
+    const cached = cache?.take(stream);
+    const newer = cached && (await readAfter(cached));
+    const resumed = newer && cached;
+    const history = newer ?? (await read());
+    const seen = ((history.at(-1) ?? resumed?.last)?.revision ?? -1) + 1;
     let count = seen;
     // Reads hide the stream's last revisions if they are deleted. Revisions differ between regions.
     if (seen === seenBefore && (expectElsewhere || (began === regions.own && regions.present === began))) {
       count += await countDeleted(calls, stream, seen, expectElsewhere ? {} : { only: regions.own });
     }
     seenBefore = seen;
-    return [history, { expect: { [stream]: count ? count - 1 : "no_stream" } }];
+    return [history, { expect: { [stream]: count ? count - 1 : "no_stream" } }, resumed];
   };
+}
+
+function isSame(one: Event | undefined, other: Event): boolean {
+  const fields = ["id", "type", "region", "unixMs", "revision", "position"] as const;
+  return !!one && fields.every((each) => one[each] === other[each]) && Buffer.compare(one.payload, other.payload) === 0;
 }
 
 async function countDeleted(calls: Calls, stream: string, revision: number, policy: Partial<Policy>): Promise<number> {
