@@ -7,7 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from anabranch import (
-    Client, Conflict, Delivery, Dot, Event, GroupRefused, Login, NewEvent, Tls, Unavailable, Unknown, WriteLost, event,
+    Client, Conflict, Delivery, Dot, Event, GroupRefused, Login, NewEvent, StateCache, Tls, Unavailable, Unknown,
+    WriteLost, event,
 )
 from service import OUTPUTS, SETTINGS, Json, ReadModel, booked, crash, note, sale, serve
 
@@ -23,6 +24,7 @@ def connect() -> Client:
 client = connect()
 # Visitors have a session of their own, which holds no order.
 visitor = connect()
+ledgers: StateCache[list[Event]] = StateCache(list, lambda history, each: [*history, each])
 
 
 def handle(error: Exception) -> None:
@@ -53,7 +55,7 @@ def transfer(request: Json) -> None:
         ledger = [each.json() for each in history if "recovered-from" not in each.metadata]
         return [event("pythonledger-1", "Transferred", booked(request, ledger))]
 
-    client.update("pythonledger-1", decide, expect_elsewhere=True)
+    client.update("pythonledger-1", decide, expect_elsewhere=True, cache=ledgers if request["amount"] % 2 else None)
 
 
 def browse(_: Json) -> None:

@@ -2,11 +2,12 @@
 
 use std::fmt::Debug;
 use std::fs;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anabranch_client::{
     AppendError, Client, Cursor, Delivery, Event, From, Login, Outcome, ReadError, Refusal,
-    UpdateError, WriteLost, event,
+    StateCache, UpdateError, WriteLost, event,
 };
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,8 @@ use serde_json::{Value as Json, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 const LEDGER: &str = "rustledger-1";
+static LEDGERS: LazyLock<StateCache<Vec<Event>>> =
+    LazyLock::new(|| StateCache::new(|history: &mut Vec<Event>, each| history.push(each.clone())));
 
 #[derive(Deserialize)]
 struct Settings {
@@ -136,7 +139,8 @@ async fn answer(client: Client, request: Request) -> Result<()> {
 }
 
 async fn transfer(client: &Client, mut request: Request) -> Result<(), UpdateError> {
-    let decide = move |history: &[Event]| {
+    let is_cached = request.amount % 2 == 1;
+    let mut decide = move |history: &[Event]| {
         // A recovered transfer was decided on other balances, so it does not count.
         let last = history.iter().rfind(|each| !each.metadata.contains_key("recovered-from"));
         let last = last.map(|last| last.json::<Request>().unwrap_or_else(|error| crash(&error)));
@@ -145,7 +149,12 @@ async fn transfer(client: &Client, mut request: Request) -> Result<(), UpdateErr
         request.balances[request.to] += request.amount;
         vec![event("Transferred").json(&request).unwrap_or_else(|error| crash(&error))]
     };
-    client.update(LEDGER, decide).expect_elsewhere(true).await.map(drop)
+    let update = if is_cached {
+        client.update_state(LEDGER, &LEDGERS, move |history| decide(history))
+    } else {
+        client.update(LEDGER, decide)
+    };
+    update.expect_elsewhere(true).await.map(drop)
 }
 
 async fn issue(client: Client, output: &'static str, delivery: Delivery) -> Outcome {

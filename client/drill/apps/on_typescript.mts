@@ -3,7 +3,9 @@ import assert from "node:assert";
 import { existsSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client, Conflict, type Delivery, type Dot, GroupRefused, Unavailable, Unknown, WriteLost, event } from "anabranch";
+import {
+  Client, Conflict, type Decide, type Delivery, type Dot, type Event, GroupRefused, StateCache, Unavailable, Unknown, WriteLost, event,
+} from "anabranch";
 
 interface Sale { id: string; amount: number }
 interface Request extends Sale { do: string; from: number; to: number }
@@ -42,19 +44,23 @@ async function handle(error: unknown, ...more: (new (...args: never[]) => Error)
   if (error instanceof WriteLost) await client.giveUp().catch((error: unknown) => expect(error, Unavailable));
 }
 
+const ledgers = new StateCache((): Event[] => [], (history, each) => [...history, each]);
+
 const calls: Record<string, (request: Request) => Promise<string | void>> = {
   async order({ id, amount }) {
     return (await client.append([event(`typescriptorder-${id}`, "Placed", { id, amount })])).region;
   },
   async transfer(request) {
-    await client.update("typescriptledger-1", (history) => {
+    const decide: Decide = (history) => {
       // A recovered transfer was decided on other balances, so it does not count.
       const last = history.filter((each) => !("recovered-from" in each.metadata)).at(-1);
       const balances = last ? (last.json() as { balances: number[] }).balances : [1000, 1000, 1000, 1000];
       balances[request.from] -= request.amount;
       balances[request.to] += request.amount;
       return [event("typescriptledger-1", "Transferred", { ...request, balances })];
-    }, { expectElsewhere: true });
+    };
+    if (request.amount % 2) await client.update("typescriptledger-1", decide, { expectElsewhere: true, cache: ledgers });
+    else await client.update("typescriptledger-1", decide, { expectElsewhere: true });
   },
   async browse() {
     assert((await visitor.readWithCursor({ stream: "product-1" })).events.length > 0);
