@@ -12,6 +12,7 @@ cd "$(dirname "$0")/.."
 ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
 export ANABRANCH
 manual=$PWD/scripts/manual.py
+guides=$PWD/docs/develop
 work=$(mktemp -d)
 stop_jobs() {
     for job in $(jobs -p); do kill "$job" 2>/dev/null || true; done
@@ -65,8 +66,11 @@ check_python() {
     python3 -m venv --without-pip venv
     # Unlike a flag, the variable also reaches the environment of the build.
     PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
-        '../client/python[eventsourcing]' eventsourcing==9.5.6
+        '../client/python[eventsourcing,typed]' eventsourcing==9.5.6 \
+        fastapi==0.170.10 uvicorn==0.58.0 'psycopg[binary]==3.3.11' standardwebhooks==1.4.2
     code python ../client/python/README.md >readme.py
+    code python "$guides/web-applications.md" >web_shop.py
+    code python "$guides/webhooks.md" >billing.py
     # Compiled modules make the many starts of the projection cheap.
     unset PYTHONDONTWRITEBYTECODE
     # gRPC would log each wrong certificate that the cases use.
@@ -79,9 +83,12 @@ tsc=("$tools/.bin/tsc" --strict --skipLibCheck --module nodenext --lib es2022 --
 check_typescript() {
     cd typescript
     echo '{}' >package.json
-    npm install --no-fund --no-audit ../client/typescript
+    # If SQLite has to be compiled, optimising it would take minutes.
+    CFLAGS=-O0 CXXFLAGS=-O0 npm install --no-fund --no-audit ../client/typescript \
+        express@5.3.0 pg@8.23.1 zod@4.7.0 better-sqlite3@12.6.2 @types/better-sqlite3@9.6.0
+    code js "$guides/web-applications.md" >web_shop.mjs
     code ts ../client/typescript/README.md >readme.mts
-    cp ../client/cases/*.mts .
+    cp ../client/cases/{*.mts,applications.mjs} .
     "${tsc[@]}" ./*.mts
     run_cases python3 typescript 21120
 }

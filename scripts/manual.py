@@ -22,7 +22,12 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 # Guides have all three languages. Each maps to the example that holds its Rust code.
-GUIDES = {"docs/develop/appending.md": "appending", "docs/develop/reading-and-subscribing.md": "reading"}
+GUIDES = {
+    "docs/develop/handling-commands.md": "commands",
+    "docs/develop/appending.md": "appending",
+    "docs/develop/reading-and-subscribing.md": "reading",
+}
+WITHOUT_RUST = ["docs/develop/read-models.md"]
 PYTHON_ONLY = ["README.md", "docs/start/tutorial.md"]
 PORT = int(os.environ.get("MANUAL_PORT", 26100))
 DEFAULT_PORT = 7100
@@ -51,7 +56,7 @@ def prepare(page: str, language: str, place: Path, compiler: list[str]) -> list[
     if language == "python":
         return [place, "-c", source(page, language)]
     if language == "ts":
-        file = place / f"{GUIDES[page]}.mts"
+        file = place / f"{Path(page).stem}.mts"
         file.write_text(source(page, language))
         subprocess.run([*compiler, "--strict", file.name], cwd=place, check=True)
         return ["node", file.with_suffix(".mjs")]
@@ -85,7 +90,8 @@ def regions() -> Iterator[str]:
 def check(page: str, language: str, command: list[str | Path], exports: str) -> None:
     started = time.monotonic()
     shell: list[str | Path] = ["sh", "-c", f'{exports}exec "$@"', "sh", *command]
-    done = subprocess.run(shell, stdout=subprocess.PIPE, text=True, timeout=RUN_WITHIN)
+    with tempfile.TemporaryDirectory() as folder:
+        done = subprocess.run(shell, cwd=folder, stdout=subprocess.PIPE, text=True, timeout=RUN_WITHIN)
     shown = "".join(blocks(page, "text"))
     if done.returncode != 0 or done.stdout != shown:
         lines = difflib.unified_diff(shown.splitlines(), done.stdout.splitlines(), "shown", "printed", lineterm="")
@@ -98,7 +104,7 @@ def main() -> None:
         sys.exit(__doc__)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     language, place, *compiler = sys.argv[1:]
-    pages = [*PYTHON_ONLY, *GUIDES] if language == "python" else list(GUIDES)
+    pages = [*{"python": PYTHON_ONLY + WITHOUT_RUST, "ts": WITHOUT_RUST, "rust": []}[language], *GUIDES]
     commands = {page: prepare(page, language, Path(place).absolute(), compiler) for page in pages}
     with regions() as exports:
         for page, command in commands.items():

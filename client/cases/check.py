@@ -12,7 +12,8 @@ from pathlib import Path
 from subprocess import check_output
 
 from cluster import BINARY, SOON, Cluster, running, succeeds
-from projections import check_projections
+from projections import check_projections, postgres_server
+from web import check_sessions, check_webhook
 
 HERE = Path(__file__).parent
 
@@ -107,6 +108,16 @@ def check_values(cluster: Cluster, program: str, file: str) -> None:
     print("ok  aggregates have every digit, and a savepoint knows its subscription")
 
 
+def check_applications(cluster: Cluster, program: str, file: Path | str) -> None:
+    for verb in ["append", "read", "delete", "consume"]:
+        cluster.must("eu", "access", "allow", "apps", verb, "*")
+    cluster.must("eu", "access", "assign", "app", "apps")
+    cluster.must("eu", "access", "password", "app", input="correct horse")
+    with postgres_server() as folder:
+        check_output([program, file, folder, *cluster.endpoints["eu"]], timeout=3 * SOON)
+    print("ok  typed events, cached states, delayed retries, and projections into SQLite and PostgreSQL")
+
+
 def check_with_mocks(program: str, extension: str) -> None:
     for name, result in [
         ("sessions", "large session tokens are combined in time"),
@@ -128,6 +139,8 @@ def main(language, port):
             check_values(cluster, sys.executable, "values.py")
             check_with_mocks(sys.executable, "py")
             check_projections(cluster.endpoints["us"][0])
+            check_applications(cluster, sys.executable, HERE / "applications.py")
+            check_webhook(cluster)
         else:
             check_cases(cluster, "node", "steps.mjs")
             check_readme(cluster, "node", "readme.mjs")
@@ -135,6 +148,8 @@ def main(language, port):
             check_slips(cluster, "node", "slips.mjs")
             check_values(cluster, "node", "values.mjs")
             check_with_mocks("node", "mjs")
+            check_applications(cluster, "node", "applications.mjs")
+        check_sessions(cluster, language)
 
 
 main(*sys.argv[1:])

@@ -74,7 +74,7 @@ class Postgres:
         Pipe(server, client)
         count = 0
         while count < fatal and (data := client.recv(16384)):
-            if count or b"START TRANSACTION" in data:
+            if count or b"BEGIN" in data:
                 count += 1
             if count == fatal:
                 process.kill()
@@ -115,7 +115,7 @@ def postgres_server():
 def check(projection):
     name = f"the projection into {type(projection).__name__}"
     for nth in range(20):
-        assert projection.kill_at(5 + nth % 10) == -signal.SIGKILL, f"{name} ended by itself"
+        assert projection.kill_at(5 + nth) == -signal.SIGKILL, f"{name} ended by itself"
     assert 0 < len(projection.balances()) < len(ACCOUNTS), f"{name} must be killed in the middle of the work"
     with projection.run():
         eventually(f"{name} has the last event", lambda: ACCOUNTS[-1] in projection.balances())

@@ -1,0 +1,139 @@
+// Does what applications.py does, with the TypeScript client.
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { Behind, Client, event, EventTypes, Projection, RetryAfter, StateCache } from "anabranch";
+import Sqlite from "better-sqlite3";
+import pg from "pg";
+import { z } from "zod";
+
+const [postgres, ...endpoints] = process.argv.slice(2);
+const login = { user: "app", password: "correct horse" };
+const tls = { ca: readFileSync("ca.pem"), cert: readFileSync("app.pem"), key: readFileSync("app-key.pem") };
+const client = new Client(endpoints, { tls, login, timeoutMs: 60_000 });
+const range = (from, end) => Array.from({ length: end - from }, (_, nth) => from + nth);
+const sold = (stream, count = 1) => range(0, count).map(() => event(stream, "Sold", {}));
+const read = async (stream) => (await client.readWithCursor({ stream })).events;
+
+async function checkTypedEvents() {
+  const types = new EventTypes({
+    Sold: z.object({ price: z.string(), at: z.coerce.date(), buyer: z.uuid() }).parse,
+    Raw: (json) => json,
+  });
+  const data = { price: "1.10", at: new Date(1e12), buyer: crypto.randomUUID() };
+  const raw = Buffer.from('[12345678901234567890.10, 9007199254740993, 1e400, 1.50, 1e-7, 1200, -0.0, "\\"1.00000000000000000001"]');
+  await client.append([
+    types.event("typed-1", "Sold", data), { stream: "typed-1", type: "Raw", payload: raw }, event("typed-1", "toString", 1), ...sold("typed-1"),
+  ]);
+  const events = await read("typed-1");
+  const exact = ["12345678901234567890.10", "9007199254740993", "1e400", 1.5, 1e-7, 1200, -0, '"1.00000000000000000001'];
+  assert.deepEqual(events.slice(0, 3).map((each) => types.decode(each)), [{ type: "Sold", data }, { type: "Raw", data: exact }, undefined]);
+  assert.throws(() => types.decode(events[3]), /Sold at revision 3 of typed-1/);
+  assert.throws(() => types.event("typed-1", "Sold", { ...data, price: 1 }), /price/);
+  assert.throws(() => types.event("typed-1", "Other", {}), /one of Sold, Raw/);
+}
+
+async function checkCachedStates() {
+  let folded = 0;
+  const evolve = (revisions, each) => {
+    folded += 1;
+    revisions.push(each.revision);
+    return revisions;
+  };
+  let cache = new StateCache(() => [], evolve, { capacity: 1 });
+  const check = (stream, revisions, reads) => {
+    folded = 0;
+    return client.update(stream, (state) => {
+      assert.deepEqual([state, folded], [revisions, reads]);
+      return sold(stream);
+    }, { cache });
+  };
+  await client.append(sold("state-1", 100));
+  await check("state-1", range(0, 100), 100);
+  await assert.rejects(client.update("state-1", () => assert.fail("refused"), { cache }), /refused/);
+  await client.append(sold("state-1"));
+  await check("state-1", range(0, 102), 1);
+  await client.truncate("state-1", 90);
+  await check("state-1", range(90, 103), 13);
+  await client.delete("state-1");
+  await check("state-1", [104], 1);
+  await check("state-2", [], 0);
+  await check("state-2", [0], 1);
+  await check("state-1", [104, 105], 2);
+  await assert.rejects(client.update({ items: [] }, () => [], { cache }), /not a query/);
+
+  cache = new StateCache(() => [], evolve);
+  const sell = async (state) => (state.length < 30 ? [event("state-3", "Sold", state.length)] : []);
+  await Promise.all(range(0, 3).map(async () => {
+    while (await client.update("state-3", sell, { cache }));
+  }));
+  assert.deepEqual((await read("state-3")).map((each) => each.json()), range(0, 30));
+}
+
+async function checkStartsAndDelays() {
+  await client.append([event("late-1", "Old", {})]);
+  const batches = client.follow({ category: "late", fromEnd: true });
+  const { cursor } = (await batches.next()).value;
+  await client.createGroup("late-end", { category: "late", types: ["New"], fromEnd: true });
+  await client.append([event("late-1", "Other", {}), event("late-1", "New", {})]);
+  await client.createGroup("late-cursor", { category: "late", cursor });
+  for (const source of [batches, client.follow({ category: "late", fromEnd: true, cursor })]) {
+    for await (const { events } of source) {
+      if (events.length === 0) continue;
+      assert.equal(events[0].type, "Other");
+      break;
+    }
+  }
+  for (const [group, wanted, delayMs] of [["late-end", "New", 1500], ["late-cursor", "Other", 0]]) {
+    const stop = new AbortController();
+    const seen = [];
+    await client.consume(group, ({ event: { type }, attempt }) => {
+      seen.push({ type, at: Date.now() });
+      if (attempt === 1) throw new RetryAfter(delayMs);
+      stop.abort();
+    }, stop.signal);
+    assert.deepEqual(seen.map((each) => each.type), [wanted, wanted]);
+    assert.ok(seen[1].at - seen[0].at >= delayMs);
+  }
+}
+
+async function checkProjection(name, connect, execute, rows) {
+  const reset = (db) => execute(db, "DROP TABLE IF EXISTS seen; CREATE TABLE seen (revision INTEGER)");
+  const insert = (db, each) => execute(db, `INSERT INTO seen VALUES (${each.revision})`);
+  const projection = (apply = insert) => new Projection(client, name, { connect, reset, apply, category: name, types: ["Sold"] });
+  const has = async (count) => {
+    await projection().wait(await client.sessionToken(), 60_000);
+    assert.deepEqual((await rows("SELECT * FROM seen ORDER BY 1")).map((row) => row.revision), range(0, count));
+  };
+  const withTwoCopies = async (work) => {
+    const stop = new AbortController();
+    await Promise.all([projection().run(stop.signal), projection().run(stop.signal), work().finally(() => stop.abort())]);
+  };
+  await withTwoCopies(async () => {
+    for (const count of range(1, 20)) {
+      await client.append([...sold(`${name}-1`), event(`${name}-2`, "Other", {})]);
+      await has(count);
+    }
+    await projection().rebuild();
+    await has(19);
+  });
+  await client.append(sold(`${name}-1`, 1000));
+  await client.append(sold(`${name}-1`, 2));
+  await assert.rejects(projection().wait(await client.sessionToken(), 200), Behind);
+  await assert.rejects(projection((db, each) => (each.revision === 22 ? assert.fail("broken") : insert(db, each))).run(), /broken/);
+  await withTwoCopies(() => has(1021));
+  await client.append(sold(`${name}-1`));
+  await assert.rejects(projection((db) => execute(db, "COMMIT")).run(), /rebuild/);
+}
+
+await checkTypedEvents();
+await checkCachedStates();
+await checkStartsAndDelays();
+const open = () => new Sqlite("applications.db");
+await checkProjection("sqlite", open, (db, sql) => db.exec(sql), (sql) => open().prepare(sql).all());
+const lazy = new Projection(client, "lazy", { connect: open, async reset() {}, apply() {} });
+await assert.rejects(lazy.rebuild(), /must not be async/);
+const pool = new pg.Pool({ host: postgres, user: "postgres" });
+await checkProjection("postgres", () => pool.connect(), (db, sql) => db.query(sql), async (sql) => (await pool.query(sql)).rows);
+await assert.rejects(new Projection(client, "pool", { connect: () => pool, reset() {}, apply() {} }).rebuild(), /pool.connect/);
+await pool.end();
+client.close();
