@@ -100,6 +100,5 @@ def check_webhook(cluster):
         eventually("the events are posted", lambda: "lag: 0 events" in cluster.must("eu", "groups", "describe", "hook"))
         target.kill()
         got = target.stdout.read().splitlines()
-    events = map(json.loads, cluster.must("eu", "read", "--stream", "hook-1", "--json").splitlines())
-    assert got == [f"{each['dot']} hook-1 {each['type']}" for each in events], got
+    assert [line.split()[1:] for line in got] == [["hook-1", "Placed"], ["hook-1", "Paid"]], got
     print("ok  a library of Standard Webhooks accepts the posts of a webhook")

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anabranch_client::{Delivery, Group, GroupRefusal, Member, Outcome, ReadError};
+use anabranch_client::{Delivery, Event, Group, GroupRefusal, Member, Outcome, ReadError};
 use anabranch_core::groups::HELD_MAX;
 use anabranch_proto::convert::required;
 use anyhow::{Result, bail};
@@ -149,10 +149,16 @@ impl Webhook {
         let verdict = self.breaker.borrow_mut().judge(attempt, &answer);
         let reason = answer.err().map(|failure| failure.reason).unwrap_or_default();
         if was_closed && !self.is_closed() {
-            eprintln!("the target fails ({}); events wait in the group", clean(&reason));
+            let Event { stream, revision, .. } = &delivery.event;
+            eprintln!(
+                "{}",
+                clean(&format!(
+                    "{stream}@{revision}: {reason}; pausing until the target accepts an event"
+                ))
+            );
             self.opened.notify_one();
         } else if !was_closed && self.is_closed() {
-            eprintln!("the target accepts events again");
+            eprintln!("the target has accepted an event; continuing");
         }
         match verdict {
             Verdict::Done => Outcome::Done,

@@ -62,7 +62,7 @@ impl Target {
     }
 
     pub async fn post(&self, event: &Event, within: Duration) -> Result<(), Failure> {
-        let id = event.dot.to_string();
+        let id = webhook_id(event);
         let unix_s = self.clock.unix_ms() / 1_000;
         let body = as_json(event);
         let request = self
@@ -102,6 +102,17 @@ impl Target {
     }
 }
 
+/// Returns the id by which a target skips a repeated event. A dot would not do: the copy that `regions recover` makes
+/// has another one, and after a rollback, a new event may have the same one.
+fn webhook_id(event: &Event) -> String {
+    let mut hasher = blake3::Hasher::new();
+    hasher
+        .update(&event.id().0)
+        .update(&event.happened_ms().to_le_bytes())
+        .update(event.stream.as_bytes());
+    hasher.finalize().to_hex()[..32].to_owned()
+}
+
 fn unanswered(error: reqwest::Error) -> Failure {
     // After the connection is made, the event may be the one that makes the target hang or crash.
     let cause = if error.is_connect() {
@@ -110,4 +121,37 @@ fn unanswered(error: reqwest::Error) -> Failure {
         Cause::Unclear
     };
     Failure { cause, reason: anyhow::Error::from(error.without_url()).root_cause().to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use anabranch_client::{Dot, Place, Stamp};
+    use anabranch_core::{Incarnation, Origin, RegionName, Seq, ShardId};
+
+    use super::*;
+
+    /// Targets store these ids, so they must not change between releases.
+    #[test]
+    fn an_id_is_fixed_and_a_later_event_with_the_same_dot_has_another() {
+        let origin = Origin {
+            region: RegionName::new("eu").unwrap(),
+            incarnation: Incarnation(1),
+            shard: ShardId(0),
+        };
+        let at = |unix_ms| Event {
+            dot: Dot { origin: origin.clone(), seq: Seq(7) },
+            own_id: None,
+            stream: "order-1".to_owned(),
+            kind: "Placed".to_owned(),
+            metadata: Default::default(),
+            payload: Default::default(),
+            stamp: Stamp::from_unix_ms(unix_ms),
+            revision: 0,
+            place: Place::Regional(0),
+            concurrency: None,
+            source: None,
+        };
+        assert_eq!(webhook_id(&at(1_800_000_000_000)), "b0a4d1eb41a84ee694527aed982bdb50");
+        assert_ne!(webhook_id(&at(1_800_000_000_000)), webhook_id(&at(1_800_000_000_001)));
+    }
 }
