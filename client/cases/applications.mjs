@@ -6,7 +6,7 @@ import Sqlite from "better-sqlite3";
 import pg from "pg";
 import { z } from "zod";
 
-const [postgres, ...endpoints] = process.argv.slice(2);
+const [postgres, us, ...endpoints] = process.argv.slice(2);
 const login = { user: "app", password: "correct horse" };
 const tls = { ca: readFileSync("ca.pem"), cert: readFileSync("app.pem"), key: readFileSync("app-key.pem") };
 const client = new Client(endpoints, { tls, login, timeoutMs: 60_000 });
@@ -59,6 +59,14 @@ async function checkCachedStates() {
   await check("state-2", [], 0);
   await check("state-2", [0], 1);
   await check("state-1", [104, 105], 2);
+  const other = new Client([us], { timeoutMs: 60_000 });
+  const sync = (stream) => other.append(sold(stream), { regions: 2, regionsWithinMs: 60_000 });
+  await sync("state-4");
+  await check("state-4", [0, 1, 2], 3);
+  await other.truncate("state-4", 1);
+  await sync("sync-1");
+  await check("state-4", [0, 2, 3], 3);
+  other.close();
   await assert.rejects(client.update({ items: [] }, () => [], { cache }), /not a query/);
 
   cache = new StateCache(() => [], evolve);
@@ -70,6 +78,7 @@ async function checkCachedStates() {
 }
 
 async function checkStartsAndDelays() {
+  assert.throws(() => new RetryAfter(8 * 86_400_000), /7 days/);
   await client.append([event("late-1", "Old", {})]);
   const batches = client.follow({ category: "late", fromEnd: true });
   const { cursor } = (await batches.next()).value;

@@ -1,4 +1,4 @@
-"""Typed events, cached states, groups and projections, with TLS and a password: `applications.py POSTGRES ENDPOINT...`."""
+"""Typed events, cached states, groups and projections, with TLS and a password: `applications.py POSTGRES US EU...`."""
 import asyncio
 import sqlite3
 import sys
@@ -19,7 +19,7 @@ from anabranch import (
 )
 from pydantic import BaseModel, Field
 
-postgres, *endpoints = sys.argv[1:]
+postgres, us, *endpoints = sys.argv[1:]
 # The region asks for a certificate, but the password names the user.
 tls = Tls(*(Path(name).read_bytes() for name in ["ca.pem", "app.pem", "app-key.pem"]))
 options = {"tls": tls, "login": Login.password("app", "correct horse"), "timeout": 60}
@@ -78,6 +78,9 @@ def check_typed_events():
         (TypeError, "needs a type and its data", lambda: event("typed-1", "Sold")),
         (TypeError, "needs a type and its data", lambda: event("typed-1", Sold)),
         (ValueError, "no number NaN", lambda: event("typed-1", "Sold", Decimal("NaN"))),
+        (ValueError, "7 days", lambda: RetryAfter(8 * 86_400)),
+        (TypeError, "types must be a list of strings", lambda: Projection(client, "p", connect=list, reset=id, apply=id, types=[Sold])),
+        (TypeError, "not a connection", lambda: Projection(client, "p", connect=sqlite3.connect(":memory:"), reset=id, apply=id)),
         (TypeError, "id must be a UUID", lambda: client.append([event("typed-1", "Sold", {}, id="7")])),
         (TypeError, "metadata must map", lambda: client.append([event("typed-1", "Sold", {}, metadata={"n": 1})])),
     ]:
@@ -116,6 +119,12 @@ def check_cached_states():
     check("state-2", [], 0)
     check("state-2", [0], 1)
     check("state-1", [104, 105], 2)
+    with closing(Client([us], timeout=60)) as other:
+        other.append([event("state-4", "Sold", {})], regions=2, regions_within=60)
+        check("state-4", [0, 1, 2], 3)
+        other.truncate("state-4", 1)
+        other.append([event("sync-1", "Synced", {})], regions=2, regions_within=60)
+        check("state-4", [0, 2, 3], 3)
     with raises(TypeError, "not a query"):
         client.update(EventQuery(), list, cache=cache)
 

@@ -113,8 +113,14 @@ def check_applications(cluster: Cluster, program: str, file: Path | str) -> None
         cluster.must("eu", "access", "allow", "apps", verb, "*")
     cluster.must("eu", "access", "assign", "app", "apps")
     cluster.must("eu", "access", "password", "app", input="correct horse")
+    # Each region puts its own event first.
+    for here, there in [("eu", "us"), ("us", "eu")]:
+        cluster.kill(there)
+        cluster.start(here)
+        cluster.must(here, "append", "state-4", "Sold")
+    cluster.start("eu")
     with postgres_server() as folder:
-        check_output([program, file, folder, *cluster.endpoints["eu"]], timeout=3 * SOON)
+        check_output([program, file, folder, *cluster.endpoints["us"], *cluster.endpoints["eu"]], timeout=3 * SOON)
     print("ok  typed events, cached states, delayed retries, and projections into SQLite and PostgreSQL")
 
 

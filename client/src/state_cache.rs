@@ -25,10 +25,12 @@ struct Idle<S> {
     uses: BTreeMap<u64, String>,
 }
 
-/// First and last event of a state. While a region shows both in their places, it has the same events between them.
+/// Events by which a state is checked. Every deletion begins with the first event of an origin. So while a region shows
+/// all of these in their places, it has the same events between them.
 #[derive(Clone)]
 pub(crate) struct Ends {
-    pub(crate) first: Event,
+    /// First event of each origin, in the order of the stream.
+    pub(crate) firsts: Vec<Event>,
     pub(crate) last: Event,
 }
 
@@ -94,26 +96,24 @@ impl<S: Default + Send, D: FnMut(&S) -> Vec<NewEvent> + Send> Decider for ByStat
         let mut state = state.unwrap_or_default();
         events.iter().for_each(|event| (self.cache.evolve)(&mut state, event));
         let decided = (self.decide)(&state);
-        let (first, last) = ends.map(|ends| (ends.first, ends.last)).unzip();
+        let (firsts, last) = ends.map(|ends| (ends.firsts, ends.last)).unzip();
+        let mut firsts = firsts.unwrap_or_default();
+        for event in events {
+            if firsts.iter().all(|first| first.dot.origin != event.dot.origin) {
+                firsts.push(detached(event));
+            }
+        }
         // A subject can be forgotten at any time, and its stream would not show it.
         if !events.iter().any(|event| event.metadata.contains_key(SUBJECT))
-            && let Some(first) = first.or_else(|| events.first().cloned())
-            && let Some(last) = events.last().cloned().or(last)
+            && let Some(last) = events.last().map(detached).or(last)
         {
-            let stream = last.stream.clone();
-            self.cache.keep(
-                &stream,
-                state,
-                Ends { first: first.detached(), last: last.detached() },
-            );
+            self.cache.keep(&last.stream.clone(), state, Ends { firsts, last });
         }
         decided
     }
 }
 
-impl Event {
-    /// Copies the payload, which may keep a whole answer of the node in memory.
-    fn detached(self) -> Self {
-        Self { payload: self.payload.to_vec().into(), ..self }
-    }
+/// Copies an event with its payload, which may keep a whole answer of the node in memory.
+fn detached(event: &Event) -> Event {
+    Event { payload: event.payload.to_vec().into(), ..event.clone() }
 }

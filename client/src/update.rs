@@ -226,9 +226,14 @@ impl<'a> Update<'a> {
 
     /// Returns the events after remembered ones, unless some of those are lost or deleted.
     async fn read_after(&mut self, ends: &Ends) -> Result<Option<History>, ReadError> {
-        let head = self.read(self.client.read_stream(&self.stream).limit(1)).await?;
-        if !head.is_of_own_region || head.events.first() != Some(&ends.first) {
-            return Ok(None);
+        for (nth, first) in ends.firsts.iter().enumerate() {
+            // Only a read from the start can move to another region.
+            let from = if nth == 0 { From::Start } else { From::Revision(first.revision) };
+            let found =
+                self.read(self.client.read_stream(&self.stream).from(from).limit(1)).await?;
+            if !found.is_of_own_region || found.events.first() != Some(first) {
+                return Ok(None);
+            }
         }
         let from = From::Revision(ends.last.revision);
         let mut tail = self.read(self.client.read_stream(&self.stream).from(from)).await?;
@@ -236,7 +241,7 @@ impl<'a> Update<'a> {
             return Ok(None);
         }
         tail.events.remove(0);
-        // A deletion in another region can spare the first event.
+        // A deletion may have come after the first reads.
         let has_marker = tail.events.iter().any(|event| event.kind.starts_with('$'));
         Ok((!has_marker).then_some(History { is_resumed: true, ..tail }))
     }

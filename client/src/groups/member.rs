@@ -56,9 +56,13 @@ impl Retries {
 impl Delivery {
     /// Returns an [`Outcome::Retry`] after which this event comes again only after `delay`. Its stream waits.
     ///
-    /// It uses up an attempt, as any retry does. A delay of more than 7 days counts as 7 days.
+    /// It uses up an attempt, as any retry does. The longest delay is 7 days. With a longer one, this is a plain retry
+    /// whose reason says so.
     #[must_use = "the event is retried only if it is settled with this outcome"]
     pub fn retry_after(&self, delay: Duration, reason: impl Into<String>) -> Outcome {
+        if delay > DELAY_MAX {
+            return Outcome::Retry(format!("a delay of {delay:?} is longer than 7 days"));
+        }
         self.retries.lock().insert(self.receipt.clone(), Retry::After(delay));
         Outcome::Retry(reason.into())
     }
@@ -220,7 +224,7 @@ fn settlement(receipt: &Bytes, outcome: &Outcome, retry: Option<Retry>) -> Optio
         (Outcome::Retry(reason), None) => (Wire::Retry, &**reason, 0),
         (Outcome::Retry(reason), Some(Retry::After(delay))) => {
             // On the wire, zero stands for the group's own pause.
-            let millis = delay.min(DELAY_MAX).as_nanos().div_ceil(1_000_000).max(1);
+            let millis = delay.as_nanos().div_ceil(1_000_000).max(1);
             (Wire::Retry, &**reason, millis as u32)
         }
         (Outcome::Retry(_), Some(Retry::GivenBack)) => return None,

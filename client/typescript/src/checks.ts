@@ -25,6 +25,7 @@ const array = is("an array", Array.isArray);
 const flag = is("true or false", (value) => typeof value === "boolean");
 export const count = is("a whole number from 0", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
 export const time = is("a number of milliseconds", (value) => typeof value === "number" && value >= 0);
+export const delay = is("from 0 to 7 days, in milliseconds", (ms) => typeof ms === "number" && ms >= 0 && ms <= 7 * 86_400_000);
 export const text = is("a string", (value) => typeof value === "string");
 export const bytes = is("a Uint8Array", types.isUint8Array);
 export const callable = is("a function", (value) => typeof value === "function");

@@ -99,14 +99,14 @@ export class Park extends Error {
 
 /**
  * Sign from a handler of `Client.consume` to get its event again only after a delay. Its stream waits.
- * It uses up an attempt, as any retry does. A delay of more than 7 days counts as 7 days.
+ * It uses up an attempt, as any retry does. The longest delay is 7 days.
  */
 export class RetryAfter extends Error {
   override name = "RetryAfter";
 
   constructor(readonly delayMs: number, reason = `${delayMs} ms`) {
     super(reason);
-    check.time("delayMs", delayMs);
+    check.delay("delayMs", delayMs);
   }
 }
 

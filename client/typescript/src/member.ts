@@ -11,8 +11,6 @@ import type { ConsumeOptions } from "./types.js";
 
 /** Pause between the calls of a busy member, and after a failed call. A new leader waits only 300 ms for members. */
 const PAUSE_MS = 100;
-/** Longest delay of a retry. */
-const DELAY_MS_MAX = 7 * 86_400_000;
 
 type Handler = (delivery: Delivery) => unknown;
 
@@ -127,7 +125,7 @@ async function handle(handler: Handler, delivery: Delivery): Promise<Settlement>
     if (error instanceof NotRun) throw error;
     const reason = Buffer.from(String(error)).toString("utf8", 0, 256);
     // On the wire, zero stands for the group's own pause.
-    const delayMs = error instanceof RetryAfter ? Math.max(1, Math.ceil(Math.min(error.delayMs, DELAY_MS_MAX))) : 0;
+    const delayMs = error instanceof RetryAfter ? Math.max(1, Math.ceil(error.delayMs)) : 0;
     return { receipt, outcome: error instanceof Park ? "PARK" : "RETRY", reason, delayMs };
   }
 }

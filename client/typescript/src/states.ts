@@ -2,10 +2,13 @@
 import * as check from "./checks.js";
 import type { Event } from "./types.js";
 
-/** State with its first and last event. While a region shows both in their places, it has the same events between them. */
+/**
+ * State with the first event of each origin, and the last event. Every deletion begins with one of those.
+ * So while a region shows them in their places, it has the same events between them.
+ */
 export interface Folded<S> {
   state: S;
-  first?: Event;
+  firsts: Event[];
   last?: Event;
   /** A subject can be forgotten at any time, and its stream would not show it. */
   hasSubject?: boolean;
@@ -33,10 +36,11 @@ export class StateCache<S> {
   }
 
   /** @internal */
-  fold(events: Event[], folded: Folded<S> = { state: this.initial() }): Folded<S> {
+  fold(events: Event[], folded: Folded<S> = { state: this.initial(), firsts: [] }): Folded<S> {
     for (const each of events) {
       folded.state = this.evolve(folded.state, each);
-      folded.first ??= each;
+      const isKnown = folded.firsts.some(({ dot }) => dot!.region === each.dot!.region && dot!.incarnation === each.dot!.incarnation);
+      if (!isKnown) folded.firsts.push(each);
       folded.last = each;
       folded.hasSubject ||= "$subject" in each.metadata;
     }
@@ -54,13 +58,13 @@ export class StateCache<S> {
 
   /** @internal */
   keep(folded: Folded<S>): void {
-    if (!folded.first || !folded.last || folded.hasSubject) return;
+    if (!folded.last || folded.hasSubject) return;
     // A payload may keep a whole answer of the node in memory.
     const detached = (one: Event) => ({ ...one, payload: new Uint8Array(one.payload), json: () => null });
     const { stream } = folded.last;
     const states = this.idle.get(stream) ?? [];
     this.idle.delete(stream);
-    this.idle.set(stream, [...states, { ...folded, first: detached(folded.first), last: detached(folded.last) }]);
+    this.idle.set(stream, [...states, { ...folded, firsts: folded.firsts.map(detached), last: detached(folded.last) }]);
     this.room -= 1;
     if (this.room < 0) this.take(this.idle.keys().next().value!);
   }

@@ -67,11 +67,14 @@ function streamReader(client: Client, calls: Calls, stream: string, { upcast, ex
     return events;
   };
   /** Returns the events after those of a state, unless some of those are lost or deleted. */
-  const readAfter = async ({ first, last }: Folded<unknown>) => {
+  const readAfter = async ({ firsts: [first, ...others], last }: Folded<unknown>) => {
     // A read from a revision stays in the own region.
-    if (!isSame((await read({ limit: 1 }))[0], first!) || regions.present !== regions.own) return undefined;
+    if (!isSame((await read({ limit: 1 }))[0], first) || regions.present !== regions.own) return undefined;
+    for (const each of others) {
+      if (!isSame((await read({ fromRevision: each.revision, limit: 1 }))[0], each)) return undefined;
+    }
     const [known, ...newer] = await read({ fromRevision: last!.revision });
-    // A deletion in another region can spare the first event.
+    // A deletion may have come after the first reads.
     return isSame(known, last!) && !newer.some((each) => each.type.startsWith("$")) ? newer : undefined;
   };
   let seenBefore: number | undefined;

@@ -121,12 +121,12 @@ class Park(Exception):
 class RetryAfter(Exception):
     """Sign from a handler of `Client.consume` to get its event again only after so many seconds. Its stream waits.
 
-    It uses up an attempt, as any retry does. A delay of more than 7 days counts as 7 days.
+    It uses up an attempt, as any retry does. The longest delay is 7 days.
     """
 
     def __init__(self, seconds: float, reason: str = "") -> None:
-        if not isinstance(seconds, int | float) or not seconds >= 0:
-            raise ValueError(f"seconds must be a number from 0, not {seconds!r}")
+        if not isinstance(seconds, int | float) or not 0 <= seconds <= 7 * 86_400:
+            raise ValueError(f"seconds must be a number from 0 to 604800 (7 days), not {seconds!r}")
         super().__init__(reason or f"{seconds} s")
         self.seconds = seconds
 

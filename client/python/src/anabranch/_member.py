@@ -22,8 +22,6 @@ from .v1.groups_pb2 import Delivery, FetchRequest, Settlement, SettleRequest
 PAUSE = 0.1
 # Most events that a node lets a member hold.
 HELD_MAX = 500
-# Longest delay of a retry.
-DELAY_MAX = 7 * 86_400
 
 
 class Member:
@@ -151,6 +149,6 @@ def _handle(handler: Callable[[Delivery], object], delivery: Delivery) -> Settle
         outcome = Settlement.PARK if isinstance(error, Park) else Settlement.RETRY
         reason = f"{type(error).__name__}: {error}"[:256].encode(errors="replace").decode()
         # On the wire, zero stands for the group's own pause.
-        delay_ms = max(1, math.ceil(min(error.seconds, DELAY_MAX) * 1000)) if isinstance(error, RetryAfter) else 0
+        delay_ms = max(1, math.ceil(error.seconds * 1000)) if isinstance(error, RetryAfter) else 0
         return Settlement(receipt=delivery.receipt, outcome=outcome, reason=reason, delay_ms=delay_ms)
     return Settlement(receipt=delivery.receipt, outcome=Settlement.DONE)

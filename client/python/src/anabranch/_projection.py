@@ -16,6 +16,7 @@ from ._asyncio import AsyncClient
 from ._client import _OMITTED, Client, _selection
 from ._dots import Dot
 from ._errors import Behind
+from ._query import texts
 from ._types import Event, Order
 
 _TABLE = "CREATE TABLE IF NOT EXISTS anabranch_cursors (name TEXT PRIMARY KEY, cursor TEXT NOT NULL)"
@@ -46,6 +47,9 @@ class Projection:
         for role, function in [("connect", connect), ("reset", reset), ("apply", apply)]:
             if not callable(function):
                 raise TypeError(f"{role} must be a function, not {function!r}")
+        if hasattr(connect, "commit"):
+            raise TypeError("connect must be a function that opens a connection, not a connection")
+        types = texts("types", types)
         self._request = _selection(_OMITTED, category, types, order)
         self._request.upcast = upcast
         self._selection: dict[str, Any] = {"category": category, "types": types, "order": order, "upcast": upcast}

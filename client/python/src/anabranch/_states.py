@@ -1,6 +1,6 @@
 """States of streams that are kept between updates, so that an update reads only the new events."""
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from threading import Lock
 from typing import Generic, TypeVar
 
@@ -12,10 +12,13 @@ S = TypeVar("S")
 
 @dataclass
 class Folded(Generic[S]):
-    """State with its first and last event. While a region shows both in their places, it has the same between them."""
+    """State with the first event of each origin, and the last event.
+
+    Every deletion begins with one of those. So while a region shows them in their places, it has the same between them.
+    """
 
     state: S
-    first: Event | None = None
+    firsts: dict[object, Event] = field(default_factory=dict)
     last: Event | None = None
     # A subject can be forgotten at any time, and its stream would not show it.
     has_subject: bool = False
@@ -51,7 +54,7 @@ class StateCache(Generic[S]):
         folded = folded or Folded(self._initial())
         for each in events:
             folded.state = self._evolve(folded.state, each)
-            folded.first = folded.first or each
+            folded.firsts.setdefault(each.dot and (each.dot.region, each.dot.incarnation), each)
             folded.last = each
             folded.has_subject |= "$subject" in each.metadata
         return folded

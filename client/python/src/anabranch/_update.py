@@ -112,11 +112,14 @@ class Update:
     def _read_after(self, folded: Folded[Any]) -> list[Event] | None:
         """Returns the events after those of a state, unless some of those are lost or deleted."""
         regions = self._client._calls.regions
+        first, *others = folded.firsts.values()
         # A read from a revision stays in the own region.
-        if not folded.last or self._events(limit=1) != [folded.first] or regions.present is not regions.own:
+        if not folded.last or self._events(limit=1) != [first] or regions.present is not regions.own:
+            return None
+        if any(self._events(from_revision=each.revision, limit=1) != [each] for each in others):
             return None
         tail = self._events(from_revision=folded.last.revision)
-        # A deletion in another region can spare the first event.
+        # A deletion may have come after the first reads.
         if tail[:1] != [folded.last] or any(each.type.startswith("$") for each in tail[1:]):
             return None
         return tail[1:]

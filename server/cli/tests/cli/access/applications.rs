@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anabranch_client::{
-    Event, EventQuery, Filter, NewEvent, ProjectionError, ReadModel, StateCache,
+    Event, EventQuery, Filter, NewEvent, ProjectionError, ReadModel, Regions, StateCache,
 };
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -92,6 +92,30 @@ async fn a_cached_state_reads_only_new_events_and_notices_deletions() {
     check("show-1", 104..107, 3).await;
     let by_query = client.update_state("show-1", &cache, |_| Vec::new()).query(EventQuery::all());
     assert!(by_query.await.unwrap_err().to_string().contains("no cached state"));
+}
+
+#[tokio::test]
+async fn a_cached_state_notices_a_truncation_that_spares_its_first_event() {
+    let (_dir, processes) = two_regions_down();
+    let [mut eu, mut us] = Node::start(processes, |_| {});
+    // Each region puts its own event first.
+    us.process.kill();
+    eu.done("append show-1 Sold");
+    eu.process.kill();
+    us.process.spawn(anabranch::<&str>([]));
+    us.await_done("append show-1 Sold");
+    eu.process.spawn(anabranch::<&str>([]));
+    let (in_eu, in_us) = (eu.root(), us.root());
+    let (cache, _) = revisions();
+    for (stream, expected) in [("show-1", &[0, 1, 2][..]), ("show-2", &[0, 2])] {
+        in_us.append(stream, event("Sold")).acknowledge(Regions(2), SOON).await.unwrap();
+        let decide = |state: &Vec<u64>| {
+            assert_eq!(state, expected);
+            Vec::new()
+        };
+        in_eu.update_state("show-1", &cache, decide).await.unwrap();
+        in_us.truncate("show-1", 1).await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! `groups webhook` and delayed retries, as a user with TLS and a password.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
@@ -21,6 +21,7 @@ struct Site {
     /// Status for all posts; 0 drops the connection. With 200, an event of the type `Bad` gets 500.
     status: u16,
     posts: usize,
+    ids: Vec<String>,
     /// Revisions that were accepted, by stream.
     accepted: BTreeMap<String, Vec<u64>>,
 }
@@ -52,9 +53,9 @@ impl Target {
         let mut body = vec![0; header("content-length: ")?.parse().unwrap()];
         reader.read_exact(&mut body).ok()?;
         let event: Value = serde_json::from_slice(&body).unwrap();
-        assert_eq!(header("webhook-id: "), event["dot"].as_str());
         let site = &mut *self.site.lock().unwrap();
         site.posts += 1;
+        site.ids.push(header("webhook-id: ").unwrap().to_owned());
         let status = if site.status == 200 && event["type"] == "Bad" { 500 } else { site.status };
         if status == 200 {
             let stream = event["stream"].as_str().unwrap().to_owned();
@@ -175,6 +176,37 @@ async fn events_that_always_fail_are_parked_and_let_the_others_pass() {
 }
 
 #[tokio::test]
+async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
+    let (_dir, regions) = two_regions_down();
+    let [mut eu, mut us] = Node::start(regions, |_| {});
+    eventually("the group is created", || {
+        eu.run("groups create hook --category order --ack-timeout 10").status.success()
+    });
+    let _ = group(&eu, 10).await;
+    eu.await_done("append probe Probed --regions 2");
+    us.process.stop();
+    let named = event("Placed").id(anabranch_client::EventId([7; 16]));
+    let root = eu.root();
+    root.append("order-1", [event("Placed"), named.clone()]).and("order-2", named).await.unwrap();
+    let target = Target::start(200);
+    let posted = async |node: &Node| {
+        let _webhook = webhook(node, &target.url);
+        lag_falls_to(&node.root().group("hook"), 0).await;
+        BTreeSet::from_iter(std::mem::take(&mut target.site.lock().unwrap().ids))
+    };
+    let ids = posted(&eu).await;
+    assert_eq!(ids.len(), 3);
+    eu.process.kill();
+    us.process.spawn(anabranch::<&str>([]));
+    us.await_done("append probe Probed");
+    us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
+    eu.process.spawn(anabranch::<&str>([]));
+    us.user("operator", &["read *", "append *", "consume *", "operate"]).await;
+    us.await_done(&format!("regions recover --from {} --user operator", eu.url));
+    assert_eq!(posted(&us).await, ids);
+}
+
+#[tokio::test]
 async fn a_target_that_is_gone_or_not_a_url_ends_the_webhook() {
     let (_dir, node) = Node::alone();
     let group = group(&node, 1).await;
@@ -191,9 +223,13 @@ async fn the_delay_of_a_retry_outlasts_a_kill_of_the_node() {
     let (_dir, mut node) = Node::alone();
     let group = group(&node, 10).await;
     let member = group.member();
-    for (stream, delay) in [("order-1", Duration::MAX), ("order-2", Duration::from_millis(1))] {
+    for (stream, delay) in
+        [("order-1", Duration::from_secs(7 * 86_400)), ("order-2", Duration::from_millis(1))]
+    {
         node.done(&format!("append {stream} Placed"));
         let delivery = only(&member).await;
+        let too_long = delivery.retry_after(Duration::MAX, "later");
+        assert!(matches!(too_long, Outcome::Retry(reason) if reason.contains("7 days")));
         let outcome = delivery.retry_after(delay, "later");
         assert_eq!(member.settle(&[(delivery.receipt, outcome)]).await.unwrap(), []);
     }
