@@ -35,7 +35,10 @@ impl Actor {
         let own = STEADY.into_iter().find(|category| self.holds(category)).unwrap_or(OPEN);
         while self.stays() {
             if let Some(streams) = self.streams(&[own]).await
-                && self.append(&streams).await.err().is_none_or(|error| self.is_home_lost(&error))
+                && match self.append(&streams).await {
+                    Ok(()) => true,
+                    Err(error) => self.is_home_lost(&error).await,
+                }
             {
                 break;
             }
@@ -168,10 +171,18 @@ impl Actor {
         result.map(drop)
     }
 
-    /// Returns true if the refusal names a lost region that keeps the default home. No append can succeed then.
-    fn is_home_lost(&self, error: &AppendError) -> bool {
-        let Some(Refusal::HomeUnreachable { home, .. }) = error.refusal() else { return false };
-        let is_home = |lost: &usize| region_name(*lost) == home.region.as_str();
+    /// Returns true if the refusal is due to a lost region that keeps the default home. No append can succeed then.
+    async fn is_home_lost(&self, error: &AppendError) -> bool {
+        let home = match error.refusal() {
+            Some(Refusal::HomeUnreachable { home, .. }) => Some(home.region.to_string()),
+            // A home that a rule excludes is not even asked.
+            Some(Refusal::NotNow(invalid)) if invalid.field == "home" => {
+                let default = self.client.classes().get("*").await.ok().flatten();
+                default.map(|default| default.home.region)
+            }
+            _ => None,
+        };
+        let is_home = |lost: &usize| home == Some(region_name(*lost));
         self.has_default_home && self.cast.lost_with_homes.iter().any(is_home)
     }
 
