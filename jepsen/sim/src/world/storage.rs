@@ -158,7 +158,7 @@ impl Storage for SimStorage {
     }
 
     fn archive(&self, _: &str) -> io::Result<Arc<dyn Archive>> {
-        Ok(self.archive.clone())
+        Ok(Arc::new(Wired(self.clone())))
     }
 
     fn backups(&self, address: &str) -> Result<Place, anabranch_backup::Error> {
@@ -200,6 +200,32 @@ mod tests {
 
     use super::*;
 
+    fn storage(seed: u64) -> SimStorage {
+        SimStorage {
+            archive: Arc::default(),
+            backups: SimBackups::default(),
+            disk: MemoryDisk::new(seed),
+            states: MemoryStates::new(),
+            pace: DiskPace::new(Duration::ZERO, SmallRng::seed_from_u64(seed)),
+            gate: Gate::new(),
+            tripwire: Tripwire::default(),
+        }
+    }
+
+    #[test]
+    fn a_node_that_has_tripped_changes_no_object() {
+        let storage = storage(0);
+        let archive = Storage::archive(&storage, "").unwrap();
+        archive.create("part", Bytes::from_static(b"events")).unwrap();
+        storage.tripwire.set(Some((crate::world::tripwire::Step::Sync, 0)));
+        let _ = Storage::disk(&storage, Path::new("")).sync_dir(Path::new(SNAPSHOT));
+        assert!(archive.remove("part").is_err());
+        assert!(archive.replace("part", Bytes::new()).is_err());
+        assert!(storage.tripwire.take().is_some());
+        assert_eq!(archive.get("part").unwrap().unwrap(), "events");
+        archive.remove("part").expect("its next life may");
+    }
+
     /// Returns whether there is a checkpoint, and whether there is a state.
     fn held(storage: &SimStorage) -> (bool, bool) {
         let (checkpoints, _) = storage.checkpoints(Path::new("")).unwrap();
@@ -210,21 +236,7 @@ mod tests {
     #[test]
     fn deleted_files_do_not_come_back_after_a_power_loss() {
         for seed in 0..10 {
-            let random = SmallRng::seed_from_u64(seed);
-            let pace = DiskPace::new(Duration::ZERO, random);
-            let gate = Gate::new();
-            let disk = MemoryDisk::new(seed);
-            let states = MemoryStates::new();
-            let tripwire = Tripwire::default();
-            let storage = SimStorage {
-                archive: Arc::default(),
-                backups: SimBackups::default(),
-                disk,
-                states,
-                pace,
-                gate,
-                tripwire,
-            };
+            let storage = storage(seed);
             storage.lose_checkpoints();
             for lose in [SimStorage::lose_checkpoints, SimStorage::lose] {
                 let (checkpoints, _) = storage.checkpoints(Path::new("")).unwrap();

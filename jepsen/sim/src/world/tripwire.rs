@@ -1,13 +1,17 @@
 //! Stops a node at one step of a purge, or of the installation of a snapshot.
 //!
 //! Many such steps happen within one step of simulated time, so a fault with a time never falls between them. The
-//! tripwire copies the disk at that step, and closes the node's gate. The run then kills the node and gives it the copy.
+//! tripwire copies the disk at that step, closes the node's gate, and cuts it off from the archive. The run then kills the
+//! node and gives it the copy.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use anabranch_log::archive::{Archive, MemoryArchive};
 use anabranch_log::disk::{Disk, DiskFile, Lock, MemoryDisk, OpenMode};
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::SimStorage;
@@ -60,10 +64,25 @@ impl Tripwire {
     }
 }
 
-/// Disk of a node, with its tripwire.
+/// Disk and archive of a node, with its tripwire.
 pub(super) struct Wired(pub(super) SimStorage);
 
+impl std::fmt::Debug for Wired {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.archive.fmt(f)
+    }
+}
+
 impl Wired {
+    /// Returns the archive for a change. A node that has tripped runs on until its next wait, and would remove objects
+    /// that the copy of its disk still needs.
+    fn changed_archive(&self) -> io::Result<&MemoryArchive> {
+        match self.0.tripwire.0.lock().tripped {
+            Some(_) => Err(io::ErrorKind::NotConnected.into()),
+            None => Ok(&self.0.archive),
+        }
+    }
+
     fn pass(&self, when: &str, step: Step, path: &Path) {
         let mut state = self.0.tripwire.0.lock();
         match &mut state.armed {
@@ -118,5 +137,29 @@ impl Disk for Wired {
     }
     fn lock(&self, path: &Path) -> io::Result<Lock> {
         self.0.disk.lock(path)
+    }
+}
+
+impl Archive for Wired {
+    fn get(&self, name: &str) -> io::Result<Option<Bytes>> {
+        self.0.archive.get(name)
+    }
+    fn read(&self, name: &str, range: Range<u64>) -> io::Result<Option<Bytes>> {
+        self.0.archive.read(name, range)
+    }
+    fn size(&self, name: &str) -> io::Result<Option<u64>> {
+        self.0.archive.size(name)
+    }
+    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        self.0.archive.list(folder)
+    }
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.changed_archive()?.remove(name)
+    }
+    fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        self.changed_archive()?.create(name, bytes)
+    }
+    fn replace(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        self.changed_archive()?.replace(name, bytes)
     }
 }
