@@ -87,6 +87,8 @@ impl Feature {
     pub const PACKED_FRAMES: Self = Self::new(4, "a compressed frame");
     /// Retries of consumer groups after a delay that the member chooses.
     pub const RETRY_DELAYS: Self = Self::new(4, "a retry with a delay");
+    /// Events that are scheduled for a later time.
+    pub const TIMERS: Self = Self::new(4, "a timer");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

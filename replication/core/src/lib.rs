@@ -67,6 +67,7 @@ pub mod stamp;
 pub mod subject;
 mod submission;
 pub mod system;
+pub mod timer;
 pub mod topic;
 
 pub use bundle::{Bundle, Chain};

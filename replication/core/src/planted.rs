@@ -270,6 +270,12 @@ bugs! {
     RetryWithoutPause = "retry-without-pause",
     /// A new leader hands out an event before the end of the delay that a member has chosen (law of groups).
     NewLeaderForgetsDelay = "new-leader-forgets-delay",
+    /// A cancellation is accepted although the timer has fired (law of timers).
+    EndedTimerCancelled = "ended-timer-cancelled",
+    /// A timer with a delay is due at once (law of timers).
+    TimerDelayIgnored = "timer-delay-ignored",
+    /// A new leader leaves out the timers that were due before it led (law of timers).
+    OverdueTimersSkipped = "overdue-timers-skipped",
     /// The next event of a stream overtakes one that has failed (law of groups).
     FailedEventOvertaken = "failed-event-overtaken",
     /// The old home settles while the hand-over is on its way (law of groups).
@@ -386,6 +392,9 @@ impl Bug {
         Self::SettlesAllBefore,
         Self::RetryWithoutPause,
         Self::NewLeaderForgetsDelay,
+        Self::EndedTimerCancelled,
+        Self::TimerDelayIgnored,
+        Self::OverdueTimersSkipped,
         Self::FailedEventOvertaken,
         Self::SettlesDuringHandOver,
         Self::AnyRegionSettles,

@@ -6,9 +6,11 @@
 //! **Refused means that this append wrote nothing.** What may have been written is never a [`Refusal`].
 
 mod condition;
+mod timer;
 mod withheld;
 
 pub use condition::ConditionFailed;
+pub use timer::TimerState;
 pub use withheld::Withheld;
 
 use std::borrow::Cow;
@@ -31,7 +33,8 @@ pub enum Refusal {
     #[error(transparent)]
     Invalid(#[from] Invalid),
     /// The request breaks a rule as things are now. The same request may be right at another time.
-    /// A [failed condition](Self::condition_failed) is one of these, and so are [withheld payloads](Self::withheld).
+    /// A [failed condition](Self::condition_failed) is one of these, and so are [withheld payloads](Self::withheld)
+    /// and a [timer in another state](Self::timer_state).
     #[error("{0}")]
     NotNow(Invalid),
     /// The caller has no valid password, token or certificate.

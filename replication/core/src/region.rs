@@ -545,7 +545,7 @@ impl Region {
             None
             | Some(
                 Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_) | Metadata
-                | Forgotten | Savepoint | Partitions | Unknown,
+                | Forgotten | Savepoint | Timer | Partitions | Unknown,
             ) => self.take_in_by_type(bundle, event),
         }
     }
@@ -697,6 +697,10 @@ impl Region {
     /// Returns the head of a stream, if the stream has events. May wait for the disk, if the stream is not in use.
     pub fn stream(&self, stream: &str) -> Option<Head> {
         self.streams.head(stream)
+    }
+    /// Returns the [position of the first event](StoredHead::first_position) of a stream, even if that event is purged.
+    pub fn first_position(&self, stream: &str) -> Option<u64> {
+        self.streams.first_position(stream)
     }
     /// Returns the revision that the next event of each stream gets. That is faster than asking for each.
     pub(crate) fn next_revisions(&self, streams: &[&str]) -> Vec<u64> {

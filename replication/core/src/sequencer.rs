@@ -20,6 +20,7 @@ mod residency;
 mod retention;
 mod revisions;
 mod terms;
+mod timers;
 mod vote;
 
 use std::collections::BTreeMap;
@@ -257,6 +258,9 @@ impl Sequencer {
         let found = self.wrong_revisions(region, &expectations);
         if !found.is_empty() {
             return Verdict::Refused(Refusal::WrongRevision { found, more: 0 });
+        }
+        if let Err(refusal) = self.check_timer_states(region, &submission.request, draft.stamp) {
+            return Verdict::Refused(refusal);
         }
         let content = if residents.is_empty() { content } else { submission.request.blind_hash() };
         let receipt = Arc::new(self.place(region, &submission.request, content, draft));

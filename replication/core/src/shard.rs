@@ -13,6 +13,7 @@ use crate::query::Within;
 use crate::refusal::Invalid;
 use crate::sequencer::Submission;
 use crate::system::SystemStream;
+use crate::timer;
 
 /// Largest number of shards. A session token names each shard of each region.
 pub const SHARDS_MAX: u16 = 16;
@@ -20,11 +21,12 @@ pub const SHARDS_MAX: u16 = 16;
 /// Returns the shard of a stream, in a region with `shards` shards.
 ///
 /// Only the stream's id counts: the part after the first `-`, up to a `+`. So `order-7`, `invoice-7` and `line-7+2`
-/// are in one shard. The store's own streams are read in the first shard.
+/// are in one shard. A timer is in the shard of its stream. The store's other streams are read in the first shard.
 ///
 /// # Panics
 /// If `shards` is 0.
 pub fn shard_of(stream: &str, shards: u16) -> ShardId {
+    let stream = timer::target_of(stream);
     if stream.starts_with('$') {
         return ShardId(0);
     }
@@ -40,7 +42,7 @@ pub fn is_of_rules(stream: &str) -> bool {
             true
         }
         Regions | Access | Audit | Heartbeat | Topic(_) | Metadata | Forgotten | Savepoint
-        | Prepared | ProtocolState | Partitions => false,
+        | Prepared | Timer | ProtocolState | Partitions => false,
         // These declare nothing, but stored logs can have a copy in each shard.
         Unknown => ["$definition", "$conflicts", "$class", "$schema"].contains(&stream),
     })
@@ -154,6 +156,7 @@ mod tests {
                 [shard(&format!("invoice-{id}")), shard(&format!("line-{id}+2"))],
                 [order; 2]
             );
+            assert_eq!(shard(&timer::stream_of(&format!("order-{id}"), "a-b")), order);
         }
     }
 

@@ -50,6 +50,8 @@ pub enum SystemStream<'a> {
     Savepoint,
     /// A two-phase append.
     Prepared,
+    /// A scheduled event.
+    Timer,
     /// Groups and transactions of Kafka's and KurrentDB's clients, and claims to new groups and transactional ids.
     ProtocolState,
     /// A name that has no meaning to the store.
@@ -83,6 +85,7 @@ impl<'a> SystemStream<'a> {
             ("$group", Some(id)) => Self::Group(id.split_once('/').map_or(id, |(name, _)| name)),
             ("$savepoint", Some(_)) => Self::Savepoint,
             ("$prepared", Some(_)) => Self::Prepared,
+            ("$timer", Some(_)) => Self::Timer,
             (
                 "$kafka.group" | "$kafka.home" | "$kafka.transaction" | "$kafka.staged"
                 | "$kafka.commit" | "$kafka.promised" | "$subscription" | "$owner.claim",
@@ -101,7 +104,7 @@ impl<'a> SystemStream<'a> {
                 Some(of)
             }
             Regions | Access | Audit | Heartbeat | Retention | Metadata | Forgotten | Group(_)
-            | Savepoint | Prepared | ProtocolState | Partitions | Unknown => None,
+            | Savepoint | Prepared | Timer | ProtocolState | Partitions | Unknown => None,
         }
     }
 }
@@ -135,6 +138,7 @@ mod tests {
             ("$group", "-night-shift/7", Group("night-shift")),
             (groups::SAVEPOINT_PREFIX, "a", Savepoint),
             (prepared::PREFIX, "a/eu", Prepared),
+            (crate::timer::PREFIX, "cart-1/a", Timer),
             (kafka::GROUP_PREFIX, "a/eu", ProtocolState),
             (kafka::TRANSACTION_PREFIX, "a/eu", ProtocolState),
             (kafka::PROMISED_PREFIX, "a-0/eu", ProtocolState),

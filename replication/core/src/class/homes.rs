@@ -75,6 +75,13 @@ pub(crate) trait Lookup {
         };
         self.patterns().filter(covers).filter_map(|name| Some((name, self.declared(name)?)))
     }
+    /// Returns the declarations of a category and of the patterns above it, ended or not, each with its name.
+    fn concerning<'a>(
+        &'a self,
+        category: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a Declared)> {
+        self.above(category).chain(self.declared(category).map(|declared| (category, declared)))
+    }
     /// Returns the longest pattern that gives a category a home.
     fn default_of<'a>(&'a self, category: &str) -> Option<(&'a str, &'a Declared)> {
         self.above(category)
@@ -214,7 +221,7 @@ impl Homes {
         &'a self,
         category: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a Declared)> {
-        self.above(category).chain(self.declared(category).map(|declared| (category, declared)))
+        Lookup::concerning(self, category)
     }
     /// Returns the ends of homes whose streams have fallen to a pattern of this region.
     pub(crate) fn fallen_to<'a>(

@@ -20,7 +20,12 @@ impl EventId {
         let mut bytes = Vec::with_capacity(64);
         dot.origin.encode(&mut bytes);
         bytes.put_u64(dot.seq.0);
-        let hash = blake3::hash(&bytes);
+        Self::of_hash(&bytes)
+    }
+
+    /// Returns the id that stands for these bytes.
+    pub(crate) fn of_hash(bytes: &[u8]) -> Self {
+        let hash = blake3::hash(bytes);
         let mut id: [u8; 16] = hash.as_bytes()[..16].try_into().expect("a hash has 32 bytes");
         // RFC 9562: version 8 (custom), variant 10.
         id[6] = (id[6] & 0x0f) | VERSION_8;

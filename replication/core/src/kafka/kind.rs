@@ -98,12 +98,14 @@ fn stray<'a>(
     if region.homes().is_empty() || region.shards() != Some(1) {
         return None;
     }
-    let written = request.events.iter().filter(|event| !event.is_of_the_store());
+    let written = request.events.iter().filter_map(|event| {
+        if event.is_of_the_store() { event.scheduled_stream() } else { Some(&*event.stream) }
+    });
     // The expectations of a prepare name the streams of its events.
     let is_prepare = request.events.last().is_some_and(|event| event.kind == PREPARED);
     let prepared = expectations.iter().filter(|_| is_prepare).map(|on| on.stream.as_str());
     let mut last = "";
-    let streams = written.map(|event| event.stream.as_str()).chain(prepared);
+    let streams = written.chain(prepared);
     streams.filter(|stream| std::mem::replace(&mut last, stream) != *stream).find_map(|stream| {
         let partitions = partitions_by(region, category(stream), &length)?;
         let retention = region.retention();

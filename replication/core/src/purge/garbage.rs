@@ -14,6 +14,7 @@ use crate::planted::{self, Bug};
 use crate::prepared::{COMMITTED, is_copy};
 use crate::region::{Listing, Region};
 use crate::retention::{Deleted, may_become_stub};
+use crate::timer;
 
 /// Deleted events and spent records, as a region knew them at one moment. Clones are cheap.
 #[derive(Debug, Clone)]
@@ -53,6 +54,9 @@ impl Garbage {
         let EventRef { stream, kind, seq, .. } = *event;
         let origin = placed.bundle.origin();
         let revision = placed.revisions[index_in(placed, event)];
+        if kind == timer::SCHEDULED && timer::parts(stream).is_some() {
+            return seq <= self.frontier.seq(origin) && self.records().has_ended(stream);
+        }
         if stream.starts_with('$') {
             return self.records().is_spent(event, revision)
                 && (!is_copy(stream, kind)

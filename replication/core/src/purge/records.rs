@@ -1,7 +1,7 @@
 //! The store's own records, as far as purging depends on them.
 //!
 //! A record is *spent* once the applied state or a later record replaces it. The first record of a stream always stays,
-//! because it names the author. So does the last one.
+//! because it names the author. So does the last one. A timer is the exception: once it has ended, it needs only its last record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,7 @@ use crate::prepared::{self, DECIDED_KEPT, STAGED_PREFIX, TRANSACTION_PREFIX};
 use crate::region::Listing;
 use crate::retention::{self, COMPACTED, CUTS_RECORDED, SETTINGS_PREFIX};
 use crate::system::SystemStream;
+use crate::timer;
 
 #[derive(Debug)]
 pub(super) struct Records {
@@ -26,6 +27,8 @@ pub(super) struct Records {
     aggregated: BTreeSet<String>,
     /// Hashes of the streams for which KurrentDB's clients keep settings.
     with_settings: BTreeSet<u64>,
+    /// Sorted hashes of the timers that have not ended.
+    waiting: Vec<u64>,
 }
 
 impl Records {
@@ -51,7 +54,11 @@ impl Records {
             let bytes = prefix.len();
             listing.within(prefix).map(move |(mut stream, _)| stream.split_off(bytes))
         };
+        let waiting = listing.within(timer::PREFIX).filter(|(_, head)| head.next_revision == 1);
+        let mut waiting = Vec::from_iter(waiting.map(|(stream, _)| xxh3_64(stream.as_bytes())));
+        waiting.sort_unstable();
         Self {
+            waiting,
             needed_from: needed_from.collect(),
             aggregated: ids(&Definition::stream_of("")).collect(),
             with_settings: ids(SETTINGS_PREFIX).map(|stream| xxh3_64(stream.as_bytes())).collect(),
@@ -70,6 +77,11 @@ impl Records {
         };
         may_be
             && self.needed_from.get(event.stream).is_some_and(|from| (1..*from).contains(&revision))
+    }
+
+    /// Returns true if a timer of the listing has ended.
+    pub(super) fn has_ended(&self, timer: &str) -> bool {
+        self.waiting.binary_search(&xxh3_64(timer.as_bytes())).is_err()
     }
 
     pub(super) fn has_aggregates(&self, category: &str) -> bool {

@@ -51,6 +51,15 @@ impl Log {
 }
 
 #[test]
+fn only_the_event_of_a_timer_that_has_ended_is_purged() {
+    use crate::timer::{CANCELLED, SCHEDULED};
+    let mut log = Log::new();
+    log.write("$timer-a-1/waits", &[SCHEDULED]);
+    log.write("$timer-a-1/ended", &[SCHEDULED, CANCELLED]);
+    assert_eq!([log.kept("$timer-a-1/waits"), log.kept("$timer-a-1/ended")], [[0], [1]]);
+}
+
+#[test]
 fn garbage_around_a_survivor_becomes_two_gaps_and_later_one() {
     let mut log = Log::new();
     log.write("a-1", &["Happened"; 50]);

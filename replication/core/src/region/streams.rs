@@ -91,6 +91,12 @@ impl Streams {
         self.find(stream, hash_of(&self.hasher, stream))
     }
 
+    pub(super) fn first_position(&self, stream: &str) -> Option<u64> {
+        let hash = hash_of(&self.hasher, stream);
+        let in_table = self.table.find(stream, hash).map(|nth| self.table.rows.stored(nth));
+        in_table.or_else(|| self.cold(stream, hash)).map(|stored| stored.first_position)
+    }
+
     fn find(&self, stream: &str, hash: u32) -> Option<Head> {
         match self.table.find(stream, hash) {
             Some(nth) => Some(*self.table.rows.head(nth)),

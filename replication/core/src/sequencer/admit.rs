@@ -21,6 +21,7 @@ use crate::retention::TOMBSTONED;
 use crate::rights::{self, Share, Written};
 use crate::stamp::Stamp;
 use crate::system::SystemStream;
+use crate::timer::target_of;
 
 /// Refuses a home or rights for a region that is not a member, or is on standby.
 pub(super) fn no_member(region: &Region, named: &RegionName) -> Option<Refusal> {
@@ -151,7 +152,7 @@ impl Overlay {
             | Some(
                 Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_)
                 | Topic(_) | Partitions | Retention | Metadata | Forgotten | Savepoint | Prepared
-                | ProtocolState | Unknown,
+                | Timer | ProtocolState | Unknown,
             ) => self.note_by_type(region, dot, event, way),
         }
     }
@@ -213,6 +214,7 @@ impl Sequencer {
             .and_then(|()| self.check_prepared(region, submission))
             .err()
             .or_else(|| self.elsewhere(region, submission))
+            .or_else(|| self.check_timers(region, submission).err())
             .or_else(|| self.check_retention(region, submission).err())
             .or_else(|| self.short(region, submission))
             .or_else(|| too_new(region, submission))
@@ -237,7 +239,7 @@ impl Sequencer {
             | Some(
                 Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_)
                 | Topic(_) | Partitions | Retention | Metadata | Forgotten | Savepoint | Prepared
-                | ProtocolState | Residency(_) | Unknown,
+                | Timer | ProtocolState | Residency(_) | Unknown,
             ) => self.passes_rights(event),
         }
     }
@@ -348,7 +350,7 @@ impl Sequencer {
             return None;
         }
         let homes = Predicted { overlay: &self.overlay, region };
-        let written = submission.request.events.iter().map(|event| event.stream.as_str());
+        let written = submission.request.events.iter().map(|event| target_of(&event.stream));
         let looked_at = submission.expectations.iter().map(|on| on.stream.as_str());
         let mut away: Option<(&str, &Home)> = None;
         let mut here: Option<&str> = None;

@@ -45,14 +45,16 @@ impl Submission {
         rules: &'a Rules,
     ) -> impl Iterator<Item = (&'a str, &'a Holders)> {
         let (one, several) = if event.stream.starts_with(STAGED_PREFIX) {
-            (event.metadata.get(STAGED_STREAM), &[][..])
+            (event.metadata.get(STAGED_STREAM).map(String::as_str), &[][..])
+        } else if let Some(stream) = event.scheduled_stream() {
+            (Some(stream), &[][..])
         } else if is_copy(&event.stream, &event.kind) && !planted::is(Bug::CopyNotLabelled) {
             (None, &self.expectations[..])
         } else {
-            ((!is_bookkeeping(event)).then_some(&event.stream), &[][..])
+            ((!is_bookkeeping(event)).then_some(&*event.stream), &[][..])
         };
-        let streams = one.into_iter().chain(several.iter().map(|on| &on.stream));
-        streams.filter_map(|stream| Some((&**stream, rules.holders(stream)?)))
+        let streams = one.into_iter().chain(several.iter().map(|on| &*on.stream));
+        streams.filter_map(|stream| Some((stream, rules.holders(stream)?)))
     }
 }
 

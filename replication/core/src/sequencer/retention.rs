@@ -48,7 +48,7 @@ impl Sequencer {
         Ok(())
     }
 
-    fn is_tombstoned(&self, region: &Region, stream: &str) -> bool {
+    pub(super) fn is_tombstoned(&self, region: &Region, stream: &str) -> bool {
         region.retention().deleted().is_tombstoned(stream)
             || (self.overlay.tombstones.contains_key(stream)
                 && !planted::is(Bug::TombstoneOnItsWayMissed))
@@ -76,7 +76,7 @@ fn check_own(region: &Region, system: SystemStream<'_>, event: &Event) -> Result
         Retention => check_record(region, event),
         Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_)
         | Partitions | Home(_) | Residency(_) | Group(_) | Metadata | Forgotten | Savepoint
-        | Prepared | ProtocolState | Unknown => {
+        | Prepared | Timer | ProtocolState | Unknown => {
             if is_marker(&event.kind) {
                 check_record(region, event)
             } else {

@@ -41,8 +41,8 @@ fn feature_of(event: &Event) -> Option<&'static str> {
         Some(Topic(_) | Partitions) => Some("a topic"),
         Some(Group(_) | Savepoint | Prepared | ProtocolState) => Some("a group or transaction"),
         Some(Home(category)) => class::is_pattern(category).then_some("a default home"),
-        // It needs a later format, so the sequencer refuses it.
-        Some(Residency(_)) => None,
+        // They need a later format, so the sequencer refuses them.
+        Some(Residency(_) | Timer) => None,
         Some(Regions | Audit | Heartbeat | Definition(_) | Policy(_) | Unknown) => None,
     }
 }

@@ -9,6 +9,7 @@ use crate::refusal::{Invalid, Refusal};
 use crate::residency;
 use crate::retention::{self, Scope};
 use crate::system::SystemStream;
+use crate::timer;
 
 /// Conditions for appending an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,6 +82,10 @@ impl Need {
             {
                 // The record of retention that goes with it is audited.
                 Self { rules: vec![Verb::Delete.on(Streams::Stream(of.to_owned()))], audit: None }
+            }
+            Timer => {
+                let streams = Streams::Stream(timer::target_of(stream).to_owned());
+                Self { rules: vec![Verb::Append.on(streams)], audit: None }
             }
             Forgotten => {
                 // A subject can have events in any stream.

@@ -1,6 +1,7 @@
 mod conditions;
 mod residency;
 mod standby;
+mod timers;
 
 use std::time::Duration;
 

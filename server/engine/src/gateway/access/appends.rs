@@ -9,7 +9,7 @@ use anabranch_core::prepared::STAGED_PREFIX;
 use anabranch_core::query::Within;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Event, Refusal, groups, retention};
+use anabranch_core::{Event, Refusal, groups, retention, timer};
 use tokio::time::{Instant, timeout_at};
 
 use super::Pass;
@@ -147,6 +147,12 @@ fn check_own(shard: &Shard, event: &Event) -> Result<(), Invalid> {
             0,
             0,
         ));
+    }
+    if event.stream.starts_with(timer::PREFIX)
+        && ![timer::SCHEDULED, timer::CANCELLED].contains(&&*event.kind)
+    {
+        let problem = "belongs to a timer, which clients can only schedule or cancel";
+        return Err(Invalid::new("events.stream", problem, 0, 0));
     }
     if event.stream == STREAM {
         let change = Change::read(&event.payload)?;

@@ -54,14 +54,14 @@ impl Reservation {
     }
 }
 
-/// Returns the streams that a new prepare or staged batch is for.
+/// Returns the streams that a new prepare, staged batch or timer is for.
 pub(super) fn promised_by(event: &Event) -> Vec<String> {
     if event.stream.starts_with(STAGED_PREFIX) {
         Vec::from_iter(event.metadata.get(STAGED_STREAM).cloned())
     } else if event.stream.starts_with(prepared::PREFIX) {
         streams_in(event.payload.clone())
     } else {
-        Vec::new()
+        Vec::from_iter(event.scheduled_stream().map(str::to_owned))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Counts the streams of a user or a role.
 //!
-//! Ordinary streams and their settings count for all who may write them. No rule names the streams of groups, savepoints and
+//! Ordinary streams, their settings and their timers count for all who may write them. No rule names the streams of groups, savepoints and
 //! transactions. They count for the user who began them, whom the metadata of the first event names.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use anabranch_core::atlas::access::{Holder, Permissions, Verb};
 use anabranch_core::groups::{self, Record};
 use anabranch_core::region::Region;
 use anabranch_core::system::SystemStream;
-use anabranch_core::{Event, Origin, ShardId, kafka, prepared, retention};
+use anabranch_core::{Event, Origin, ShardId, kafka, prepared, retention, timer};
 use anabranch_log::store::{Store, StoreError};
 
 use super::reserved::{self, Reservation};
@@ -141,6 +141,7 @@ pub(super) fn begun_by(
 }
 
 fn may_write(permissions: &Permissions, stream: &str) -> bool {
+    let stream = timer::target_of(stream);
     match retention::settings_of(stream) {
         Some(of) => permissions.allow(Verb::Delete, of) || permissions.allow(Verb::Append, of),
         None => !stream.starts_with('$') && permissions.allow(Verb::Append, stream),
@@ -154,9 +155,8 @@ fn has_author(shard: ShardId, stream: &str) -> bool {
         Group(_) => shard == ShardId(0) && is_of_group(stream),
         ProtocolState => kafka::is_ledger(stream),
         Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Home(_) | Schema(_)
-        | Topic(_) | Residency(_) | Partitions | Retention | Metadata | Forgotten | Unknown => {
-            false
-        }
+        | Topic(_) | Residency(_) | Partitions | Retention | Metadata | Forgotten | Timer
+        | Unknown => false,
     })
 }
 
