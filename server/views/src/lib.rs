@@ -16,3 +16,4 @@ pub mod retention;
 pub mod schemas;
 mod stability;
 pub mod states;
+pub mod timers;

@@ -86,6 +86,7 @@ use anabranch_log::{Lack, Room};
 use anabranch_raft::RaftGroup;
 use anabranch_views::aggregates::Aggregates;
 use anabranch_views::conflicts::Conflicts;
+use anabranch_views::timers::Timers;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -122,6 +123,7 @@ struct Inner {
     tasks: Mutex<JoinSet<()>>,
     aggregates: Aggregates<ShardState>,
     conflicts: Arc<Conflicts<ShardState>>,
+    timers: Arc<Timers>,
 }
 
 impl Shard {
@@ -140,6 +142,10 @@ impl Shard {
     /// Returns the conflicts between concurrent events of the shard's streams.
     pub fn conflicts(&self) -> &Conflicts<ShardState> {
         &self.inner.conflicts
+    }
+    /// Returns the timers that wait.
+    pub fn timers(&self) -> &Arc<Timers> {
+        &self.inner.timers
     }
     /// Returns the throttle for the appends of clients.
     pub fn throttle(&self) -> &Throttle {

@@ -23,6 +23,7 @@ use anabranch_raft::{GroupConfig, Identity, Node, RaftGroup, StartError, Timings
 use anabranch_views::aggregates::Aggregates;
 use anabranch_views::conflicts::Conflicts;
 use anabranch_views::states::SharedStates;
+use anabranch_views::timers::Timers;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -308,7 +309,10 @@ impl Shard {
         let (conflicts, finding) =
             Conflicts::open(Arc::clone(&state), config.shard, &states, &stop.subscribe());
         let conflicts = Arc::new(conflicts);
+        let (timers, noting) =
+            Timers::open(Arc::clone(&state), config.shard, states, stop.subscribe());
         let mut tasks = JoinSet::new();
+        tasks.spawn(noting);
         tasks.spawn(finding);
         tasks.spawn(folding);
         tasks.spawn(lead.run());
@@ -348,6 +352,7 @@ impl Shard {
             tasks,
             aggregates,
             conflicts,
+            timers,
         };
         Self { inner: Arc::new(inner) }
     }
