@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "anabranch/v1/groups.proto",
         "anabranch/v1/residency.proto",
         "anabranch/v1/retention.proto",
+        "anabranch/v1/timers.proto",
         "anabranch/v1/transactions.proto",
         "anabranch/internal/v1/raft.proto",
         "anabranch/internal/v1/carried.proto",

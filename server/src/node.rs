@@ -315,6 +315,10 @@ impl Node {
                 .clone()
                 .run_until_cancelled_owned(coordinator.keep_committing(gateway.clone())),
         );
+        for shard in node.inner.shards.values() {
+            let firing = gateway.clone().fire_timers(shard.clone());
+            tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(firing));
+        }
         let recording = gateway.clone().record_graves();
         tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(recording));
         tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(gateway.keep_door()));

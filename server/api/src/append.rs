@@ -43,6 +43,7 @@ impl Api {
             checked_by_version: checked_by_version(metadata),
             within: within(metadata),
             is_forwarded: was_forwarded(metadata),
+            stays_in_region: false,
             is_continuation: is_continuation(metadata),
             hops: hops(metadata),
             shard: forwarded_for(metadata),

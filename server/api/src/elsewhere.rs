@@ -30,6 +30,7 @@ use anabranch_proto::v1::events_server::EventsServer;
 use anabranch_proto::v1::groups_server::GroupsServer;
 use anabranch_proto::v1::residency_server::ResidencyServer;
 use anabranch_proto::v1::retention_server::RetentionServer;
+use anabranch_proto::v1::timers_server::TimersServer;
 use anabranch_proto::v1::transactions_server::TransactionsServer;
 use anabranch_proto::{Message, v1};
 use bytes::Bytes;
@@ -148,6 +149,7 @@ impl Api {
             .add_service(GroupsServer::new(self.clone()))
             .add_service(ResidencyServer::new(self.clone()))
             .add_service(RetentionServer::new(self.clone()))
+            .add_service(TimersServer::new(self.clone()))
             .add_service(TransactionsServer::new(self.clone()))
     }
 

@@ -50,6 +50,7 @@ mod streams;
 mod subjects;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod transactions;
 mod translated;
 mod upcast;

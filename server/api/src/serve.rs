@@ -17,6 +17,7 @@ use anabranch_proto::v1::events_server::EventsServer;
 use anabranch_proto::v1::groups_server::GroupsServer;
 use anabranch_proto::v1::residency_server::ResidencyServer;
 use anabranch_proto::v1::retention_server::RetentionServer;
+use anabranch_proto::v1::timers_server::TimersServer;
 use anabranch_proto::v1::transactions_server::TransactionsServer;
 use futures_util::future::select_all;
 use futures_util::stream::BoxStream;
@@ -47,7 +48,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Time between two looks at the health, which can also change because nothing is heard.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Names that callers ask about health: the empty one for the server, and its services.
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 12] = [
     "",
     "anabranch.v1.Events",
     "anabranch.v1.Aggregates",
@@ -56,6 +57,7 @@ const NAMES: [&str; 11] = [
     "anabranch.v1.Groups",
     "anabranch.v1.Residency",
     "anabranch.v1.Retention",
+    "anabranch.v1.Timers",
     "anabranch.v1.Transactions",
     "anabranch.v1.Access",
     "anabranch.v1.Cluster",
@@ -125,6 +127,7 @@ async fn serve_until(
         .add_service(of_members.layer(GroupsServer::new(api.clone())))
         .add_service(of_members.layer(ResidencyServer::new(api.clone())))
         .add_service(of_members.layer(RetentionServer::new(api.clone())))
+        .add_service(of_members.layer(TimersServer::new(api.clone())))
         .add_service(of_members.layer(TransactionsServer::new(api.clone())))
         .add_service(of_members.layer(ExternalScalerServer::new(api.clone())))
         .add_service(of_members.layer(AccessServer::new(api.clone())))

@@ -26,7 +26,7 @@ const KURRENTDB: [(&str, &str); 14] = [
 ];
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 56] = [
+const METHODS: [(&str, &str); 57] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -44,6 +44,7 @@ const METHODS: [(&str, &str); 56] = [
     ("Transactions", "Prepare"),
     ("Transactions", "Decide"),
     ("Transactions", "InDoubt"),
+    ("Timers", "List"),
     ("Aggregates", "Get"),
     ("Aggregates", "Operate"),
     ("Aggregates", "Prepare"),

@@ -13,7 +13,7 @@ use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::shard::{Destination, destination};
 use anabranch_core::system::SystemStream;
-use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp};
+use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp, timer};
 use anabranch_proto::convert::TRACEPARENT;
 use anabranch_raft::Passage;
 use anabranch_views::read::Target;
@@ -26,7 +26,7 @@ use super::residency::check_holders;
 use super::retry::{Sent, take_recovered_ids};
 use super::rights::may_ask;
 use super::validate::check;
-use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects};
+use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects, timers};
 use crate::shard::{self, Shard};
 
 /// Bytes that an append counts as while it waits for other regions.
@@ -106,6 +106,8 @@ pub struct Call {
     pub within: Option<Duration>,
     /// True if another node of the region has passed the append on. It is passed on once.
     pub is_forwarded: bool,
+    /// True if the append is refused, not carried, if another region is its home.
+    pub stays_in_region: bool,
     /// True if an earlier append of the same request is written. Quotas of events and bytes count this one, but do not refuse it.
     pub is_continuation: bool,
     /// Number of regions that the append was carried to before.
@@ -123,6 +125,7 @@ impl Call {
             checked_by_version: None,
             within,
             is_forwarded: false,
+            stays_in_region: false,
             is_continuation: false,
             hops: 0,
             shard: None,
@@ -318,7 +321,8 @@ impl Gateway {
             // The sequencer decides whether the stream is at home here, after it has looked for a retry of
             // what this region wrote itself.
             let is_homed = has_home(shard, &append);
-            let has_more_to_try = (hops < HOPS_MAX && is_homed) || may_ask(&append);
+            let may_carry = hops < HOPS_MAX && !call.stays_in_region;
+            let has_more_to_try = (may_carry && is_homed) || may_ask(&append);
             let spare = has_more_to_try.then(|| SpareAppend::of(&mut append));
             let fence = match hops {
                 0 => Fence::default(),
@@ -337,7 +341,7 @@ impl Gateway {
             }
             match (error, spare.map(|spare| spare.append())) {
                 (AppendError::Refused(Refusal::NotHome { stream, home }), Some(mut again))
-                    if hops < HOPS_MAX =>
+                    if may_carry =>
                 {
                     again.submission.grow_older(began.elapsed());
                     let carried = self.append_at_home(shard, &stream, &home, again, hops, deadline);
@@ -355,7 +359,7 @@ impl Gateway {
                     }
                     append = again;
                 }
-                (error, _) => return Err(error.into()),
+                (error, _) => return Err(timers::explain(shard, account, error).await.into()),
             }
         }
     }
@@ -394,7 +398,8 @@ impl Gateway {
         let Append { mut submission, seen, regions, regions_within, trace, .. } = append;
         let events = &submission.request.events;
         // Operators and consumers must still get their records written.
-        let permit = if events.iter().all(|event| event.stream.starts_with('$')) {
+        let permit = if events.iter().all(|event| timer::target_of(&event.stream).starts_with('$'))
+        {
             None
         } else {
             shard.throttle().enter(account.caller(), events.len(), deadline).await?
@@ -540,7 +545,7 @@ fn keep_trace(append: &mut Append, limits: &Limits) {
     }
 }
 
-/// Returns true if the append is about a group or a transaction, about a category that has a home, or about its home itself.
+/// Returns true if the append is about a group, a transaction or a timer, about a category that has a home, or about its home itself.
 fn has_home(shard: &Shard, append: &Append) -> bool {
     let Submission { request, expectations, condition, .. } = &append.submission;
     // Their record is the last event.
@@ -554,7 +559,9 @@ fn has_home(shard: &Shard, append: &Append) -> bool {
     }
     shard.state().region(|region| {
         let homes = region.homes();
-        let has_home = |stream: &str| is_of_classes(stream) || homes.of(stream).is_some();
+        let has_home = |stream: &str| {
+            is_of_classes(stream) || homes.of(stream).is_some() || timer::parts(stream).is_some()
+        };
         !homes.is_empty()
             && (request.events.iter().any(|event| has_home(&event.stream))
                 || expectations.iter().any(|on| has_home(&on.stream))

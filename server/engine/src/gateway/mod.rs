@@ -53,6 +53,7 @@ mod schemas;
 mod settings;
 mod shards;
 mod subjects;
+mod timers;
 mod topics;
 mod transactions;
 pub mod validate;

@@ -4,17 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
-use anabranch_core::Refusal;
 use anabranch_core::event::{Event, category};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::subject::FORGOTTEN;
+use anabranch_core::{Refusal, timer};
 use anabranch_schema::{EVENT_TYPE, STREAM_PREFIX, Schema};
 use anabranch_views::schemas::Current;
 
 use super::Gateway;
+use super::timers::is_firing;
 use super::transactions::is_commit;
 use crate::shard::Shard;
+
+fn category_of(event: &Event) -> &str {
+    category(timer::target_of(&event.stream))
+}
 
 impl Gateway {
     /// Returns the schemas of those of these categories that have one.
@@ -46,7 +51,7 @@ impl Gateway {
         })
     }
 
-    /// Checks a submission at the leader. A commit and a retry pass: they were checked when an earlier schema applied.
+    /// Checks a submission at the leader. A commit, a firing and a retry pass: they were checked when an earlier schema applied.
     pub(super) async fn check_schemas(
         &self,
         shard: &Shard,
@@ -55,7 +60,7 @@ impl Gateway {
     ) -> Result<(), Refusal> {
         let mut result = self.check_new_schema(shard, account, submission).await;
         let request = &submission.request;
-        if result.is_ok() && !is_commit(&request.events) {
+        if result.is_ok() && !is_commit(&request.events) && !is_firing(&request.events) {
             result = self.check_payloads(shard, account, &request.events).await;
         }
         result.or_else(|refusal| {
@@ -63,7 +68,7 @@ impl Gateway {
         })
     }
 
-    /// Checks the payloads of events, apart from the store's own.
+    /// Checks the payloads of events, apart from the store's own. A scheduled event counts as if it were appended now.
     #[anabranch_base::boxed]
     pub async fn check_payloads(
         &self,
@@ -71,8 +76,8 @@ impl Gateway {
         account: &Account,
         events: &[Event],
     ) -> Result<(), Refusal> {
-        let runs = events.chunk_by(|one, next| category(&one.stream) == category(&next.stream));
-        let categories = runs.map(|run| category(&run[0].stream)).collect();
+        let runs = events.chunk_by(|one, next| category_of(one) == category_of(next));
+        let categories = runs.map(|run| category_of(&run[0])).collect();
         let schemas = self.schemas(shard, categories).await?;
         if schemas.is_empty() {
             return Ok(());
@@ -81,6 +86,8 @@ impl Gateway {
         account
             .append_work(move |awaited| {
                 for (nth, event) in events.iter().enumerate().take_while(|_| awaited.still()) {
+                    let scheduled = event.scheduled();
+                    let event = scheduled.as_ref().unwrap_or(event);
                     let category = category(&event.stream);
                     // A forgotten event, as an import brings it, has no payload.
                     let is_exempt =

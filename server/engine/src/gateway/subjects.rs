@@ -24,7 +24,7 @@ pub(super) fn check(nth: usize, event: &Event) -> Result<(), Invalid> {
     let Some(subject) = event.subject() else { return Ok(()) };
     check_group("subject", subject)?;
     let is_prepare = event.stream.starts_with(prepared::PREFIX) && event.kind == prepared::PREPARED;
-    if event.is_of_the_store() && !is_prepare {
+    if event.is_of_the_store() && !is_prepare && event.scheduled_stream().is_none() {
         let problem = "may name no subject, because the stream or the type begins with '$'";
         return Err(Invalid::new(format!("events[{nth}].metadata"), problem, 0, 0));
     }

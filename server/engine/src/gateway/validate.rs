@@ -15,9 +15,9 @@ use anabranch_core::query::{CONDITION_KEY, Condition, Query, Within, drop_condit
 use anabranch_core::refusal::Invalid;
 use anabranch_core::residency::WITHHELD;
 use anabranch_core::sequencer::{Expectation, Submission};
-use anabranch_core::{Limits, groups, kafka};
+use anabranch_core::{Limits, groups, kafka, timer};
 
-use super::{Append, subjects};
+use super::{Append, subjects, timers};
 
 /// Key of the metadata in which a read with sources names the holders of a resident event.
 ///
@@ -207,6 +207,11 @@ pub fn at_most(
 
 /// Checks the `nth` event of an append, and returns its bytes.
 fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Invalid> {
+    if event.stream.starts_with(timer::PREFIX)
+        && let Some(scheduled) = timers::check(nth, event, limits)?
+    {
+        check_event(nth, &scheduled, limits)?;
+    }
     check_text(format_args!("events[{nth}].stream"), &event.stream, limits)?;
     if event.stream == members::STREAM {
         let problem = "is the stream in which regions vote; clients cannot append to it";

@@ -103,10 +103,12 @@ fn read_event(nth: usize, mut event: v1::NewEvent) -> Result<Event, Invalid> {
     drop_condition(&mut event.metadata);
     let bytes = event.id.len();
     // Nothing else can be wrong with the form of an event.
-    Event::try_from(event).map_err(|_| {
+    let event = Event::try_from(event).map_err(|_| {
         let problem = format!("has {bytes} bytes instead of 16 or none");
         Invalid::new(format!("events[{nth}].id"), problem, 16, bytes as u64)
-    })
+    })?;
+    let wrong = |problem: &str| Invalid::new(format!("events[{nth}].metadata"), problem, 0, 0);
+    event.into_timer_record().map_err(wrong)
 }
 
 /// Returns the record that settles the events.

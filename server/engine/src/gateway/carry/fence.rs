@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use anabranch_core::event::category;
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
-use anabranch_core::{Refusal, class};
+use anabranch_core::{Refusal, class, timer};
 
 use crate::gateway::{Append, AppendError};
 
@@ -30,7 +30,7 @@ impl Fence {
         if request.producer.is_none() && request.events.iter().all(|event| event.id.is_none()) {
             return Ok(Self::default());
         }
-        let written = request.events.iter().map(|event| event.stream.as_str());
+        let written = request.events.iter().map(|event| timer::target_of(&event.stream));
         let expected = expectations.iter().map(|on| on.stream.as_str());
         let within = condition.iter().map(|condition| condition.within.name());
         let categories: BTreeSet<&str> =
