@@ -3,7 +3,7 @@ info:
   title: Anabranch
   version: "1"
   description: >-
-    Appends, reads, subscriptions, aggregates, consumer groups and residency rules. Unknown fields and parameters are refused.
+    Appends, reads, subscriptions, aggregates, consumer groups, timers and residency rules. Unknown fields and parameters are refused.
     Answers may gain fields, and errors may gain names.
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers: [{url: /}]
@@ -309,6 +309,20 @@ paths:
         "414": {$ref: "#/components/responses/LongHead"}
         "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
+  /v1/timers:
+    get:
+      operationId: listTimers
+      summary: List the timers that have not fired yet, the earliest first
+      parameters:
+        - {name: stream, in: query, description: "Only the timers of this stream, by id.", schema: {$ref: "#/components/schemas/Name"}}
+        - {name: after, in: query, description: "The `next` of the page before.", schema: {type: string}}
+        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/session_token"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Timers"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
+        default: {$ref: "#/components/responses/Failure"}
   /v1/residency:
     get:
       operationId: listResidency
@@ -556,12 +570,38 @@ components:
         metadata: {$ref: "#/components/schemas/Metadata"}
         tags: {$ref: "#/components/schemas/Tags"}
         id: {type: string, format: uuid}
+        timer: {$ref: "#/components/schemas/Schedule"}
+    TimerId: {type: string, pattern: "^[A-Za-z0-9_.-]{1,100}$"}
+    Schedule:
+      description: Schedules the event, instead of appending it now. The stream needs a home.
+      type: object
+      additionalProperties: false
+      required: [id]
+      oneOf: [{required: [at]}, {required: [after_ms]}]
+      properties:
+        id: {$ref: "#/components/schemas/TimerId"}
+        at: {type: string, format: date-time}
+        after_ms: {type: integer, minimum: 0, maximum: 253402300799999}
+    Timers:
+      type: object
+      required: [timers, next]
+      properties:
+        timers:
+          type: array
+          items:
+            type: object
+            required: [stream, id, type, due]
+            properties: {stream: {type: string}, id: {type: string}, type: {type: string}, due: {type: string}}
+        next: {type: string, description: "Empty on the last page."}
     Append:
       type: object
       additionalProperties: false
-      required: [events]
+      anyOf:
+        - {required: [events], properties: {events: {minItems: 1}}}
+        - {required: [cancel_timers], properties: {cancel_timers: {minItems: 1}}}
       properties:
-        events: {type: array, minItems: 1, maxItems: 10000, items: {$ref: "#/components/schemas/NewEvent"}}
+        events: {type: array, maxItems: 10000, items: {$ref: "#/components/schemas/NewEvent"}}
+        cancel_timers: {type: array, maxItems: 10000, items: {$ref: "#/components/schemas/TimerId"}}
         expected_revision: {oneOf: [{type: integer, minimum: 0}, {type: string, enum: [no_stream, exists, any]}]}
         condition: {$ref: "#/components/schemas/Condition"}
         regions: {type: integer, minimum: 1, maximum: 4294967295, description: "Regions that must hold the events before the answer."}
@@ -580,7 +620,7 @@ components:
       required: [dot, revision, position, regions, repeated, session_token]
       properties:
         dot: {type: string, description: "Identity of the first event."}
-        revision: {type: integer, minimum: 0, description: "Revision of the last event."}
+        revision: {type: [integer, "null"], minimum: 0, description: "Revision of the last event; null if the append only has timers."}
         position: {type: integer, minimum: 0, description: "Position of the first event."}
         regions: {type: integer, minimum: 0}
         repeated: {type: boolean}
@@ -775,6 +815,7 @@ components:
         home: {type: string}
         held: {type: integer, minimum: 0}
         why: {type: string}
+        state: {type: string, description: "State of a timer: unknown, waiting, fired, cancelled or dropped."}
         regions: {type: array, items: {type: string}, description: "Holders of a withheld payload."}
         appended: {$ref: "#/components/schemas/Appended"}
         lost: {$ref: "#/components/schemas/Lost"}

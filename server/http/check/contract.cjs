@@ -34,6 +34,7 @@ module.exports = async function checkContract(binary, work, port) {
   const dev = spawn(binary, ["dev", "--port", port, "--data", `${work}/dev`], { stdio: ["ignore", "pipe", "inherit"], env: {} });
   process.once("exit", () => dev.kill("SIGKILL"));
   const url = await address(dev);
+  await run(binary, ["homes", "declare", "show", "eu", "--wait", "--endpoint", `http://127.0.0.1:${port + 1}`], { env: {} });
   await followThePage(url);
   // A subscription has no end to wait for.
   const options = `--url ${url} --exclude-path-regex /follow$ --checks all --exclude-checks ${NOT_CHECKED} ` +

@@ -15,16 +15,31 @@ use bytes::Bytes;
 use crate::body::{self, Field, Object};
 use crate::call::Call;
 use crate::condition::condition;
-use crate::{Answer, Failure, groups, show};
+use crate::{Answer, Failure, groups, show, timers};
 
 const KEY: &str = "Idempotency-Key";
 const KEY_BYTES_MAX: usize = 255;
+const EVENTS_MAX: usize = Limits::DEFAULT.append_events;
 
 pub(crate) async fn append(mut call: Call) -> Answer {
     let wait_ms = call.query.wait_ms()?;
-    let names = ["events", "expected_revision", "condition", "regions", "first_sent_ms_ago", "ack"];
+    let names = [
+        "events",
+        "cancel_timers",
+        "expected_revision",
+        "condition",
+        "regions",
+        "first_sent_ms_ago",
+        "ack",
+    ];
     let mut body = body::read(&call.body)?.object(&names)?;
-    let mut events = body.required("events")?.list(Limits::DEFAULT.append_events, event)?;
+    let cancelled = body.or_default("cancel_timers", |ids| ids.list(EVENTS_MAX, timers::cancel))?;
+    let mut events = if cancelled.is_empty() {
+        body.required("events")?.list(EVENTS_MAX, event)?
+    } else {
+        body.or_default("events", |events| events.list(EVENTS_MAX, event))?
+    };
+    events.extend(cancelled);
     // The name is copied for each event.
     if call.name.len() > Limits::DEFAULT.name_bytes {
         return Err(Failure::beyond("stream", "bytes", Limits::DEFAULT.name_bytes));
@@ -90,7 +105,8 @@ pub(crate) fn apply_key(
 }
 
 fn event(field: Field<'_>) -> Result<v1::NewEvent, Failure> {
-    let mut event = field.object(&["type", "data", "data_hex", "metadata", "tags", "id"])?;
+    let mut event =
+        field.object(&["type", "data", "data_hex", "metadata", "tags", "id", "timer"])?;
     let payload = match (event.optional("data", Ok)?, event.optional("data_hex", Field::bytes)?) {
         (Some(data), Some(_)) => return Err(data.wrong("cannot be given together with data_hex")),
         (Some(data), None) => Bytes::copy_from_slice(data.json.as_bytes()),
@@ -99,13 +115,17 @@ fn event(field: Field<'_>) -> Result<v1::NewEvent, Failure> {
     let mut metadata = event.or_default("metadata", pairs)?;
     let tags = event.or_default("tags", |tags| tags.list(EVENT_TAGS, Field::text))?;
     metadata.extend(tags.iter().map(|tag| (tag_key(tag), String::new())));
-    Ok(v1::NewEvent {
+    let mut new = v1::NewEvent {
         stream: String::new(),
         r#type: event.required("type")?.text()?,
         id: event.or_default("id", uuid)?,
         metadata,
         payload,
-    })
+    };
+    if let Some(timer) = event.optional("timer", Ok)? {
+        timers::schedule(&mut new, timer)?;
+    }
+    Ok(new)
 }
 
 fn pairs(field: Field<'_>) -> Result<BTreeMap<String, String>, Failure> {

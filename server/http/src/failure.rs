@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use anabranch_core::refusal::TimerState;
 use anabranch_proto::convert::refusal_of;
 use anabranch_proto::v1::refusal::group::Why;
 use anabranch_proto::v1::refusal::{Invalid, Reason, Withheld};
@@ -80,6 +81,9 @@ impl Failure {
         match reason {
             Reason::Invalid(Invalid { withheld: Some(Withheld { stream, holders }), .. }) => {
                 called("withheld").with("stream", stream).with("regions", holders)
+            }
+            Reason::Invalid(wrong) if let Some(state) = TimerState::of_field(&wrong.field) => {
+                called("timer").with("message", wrong.problem).with("state", state.name())
             }
             Reason::Invalid(wrong) => self.of_field(wrong),
             Reason::WrongRevisions(wrong) => called("wrong_revision")

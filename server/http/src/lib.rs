@@ -19,6 +19,7 @@ mod residency;
 mod serve;
 mod show;
 mod sites;
+mod timers;
 
 pub use serve::serve;
 pub use sites::is_own_name;
@@ -68,6 +69,7 @@ fn router(node: Arc<Node>) -> Router {
         )
         .route("/v1/groups/{group}/fetch", post(groups::fetch))
         .route("/v1/groups/{group}/ack", post(groups::acknowledge))
+        .route("/v1/timers", get(timers::list))
         .route("/v1/give-up", post(give_up::give_up))
         .route("/v1/residency", get(residency::list))
         .route("/v1/residency/{category}", put(residency::set).delete(residency::remove))

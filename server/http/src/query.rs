@@ -78,13 +78,8 @@ impl Query {
     pub fn time(&mut self, name: &'static str) -> Result<Option<u64>, Failure> {
         let Some(text) = self.text(name)? else { return Ok(None) };
         // The `+` of an offset arrives as a space, unless it was escaped.
-        let time = DateTime::parse_from_rfc3339(&text)
-            .or_else(|_| DateTime::parse_from_rfc3339(&text.replace(' ', "+")));
-        let time = time.map_err(|_| {
-            Failure::invalid(name, "must be a time with a zone, such as 2025-03-10T17:30:00Z")
-        })?;
-        let ms = time.timestamp_millis() + i64::from(time.timestamp_subsec_nanos() % 1_000_000 > 0);
-        Ok(Some(u64::try_from(ms).unwrap_or(0)))
+        let ms = time(&text).or_else(|| time(&text.replace(' ', "+")));
+        ms.map(Some).ok_or_else(|| Failure::invalid(name, NO_TIME))
     }
 
     /// Refuses if a parameter was not taken.
@@ -95,6 +90,15 @@ impl Query {
             format!("is not a parameter of this request; it takes {}", self.known.join(", ")),
         ))
     }
+}
+
+pub(crate) const NO_TIME: &str = "must be a time with a zone, such as 2025-03-10T17:30:00Z";
+
+/// Reads a time, and returns the first millisecond since 1970 that is not before it.
+pub(crate) fn time(text: &str) -> Option<u64> {
+    let time = DateTime::parse_from_rfc3339(text).ok()?;
+    let ms = time.timestamp_millis() + i64::from(time.timestamp_subsec_nanos() % 1_000_000 > 0);
+    Some(u64::try_from(ms).unwrap_or(0))
 }
 
 pub(crate) fn choose<T: Clone>(

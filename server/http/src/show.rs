@@ -4,9 +4,9 @@ use std::fmt::Display;
 
 use anabranch_base::hex::to_hex;
 use anabranch_base::utc::{parse_date_ms, utc};
-use anabranch_core::Dot;
 use anabranch_core::happened::TIME_KEY;
 use anabranch_core::query::split_tags;
+use anabranch_core::{Dot, timer};
 use anabranch_proto::convert::event_id;
 use anabranch_proto::v1;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -76,9 +76,10 @@ pub(crate) fn event(event: &v1::RecordedEvent) -> String {
 }
 
 pub(crate) fn appended(appended: &v1::AppendResponse) -> Value {
+    let written = appended.revisions.iter().find(|one| timer::parts(&one.stream).is_none());
     json!({
         "dot": dot(appended.first.as_ref()),
-        "revision": appended.revisions.first().map(|stream| stream.last_revision),
+        "revision": written.map(|stream| stream.last_revision),
         "position": appended.position,
         "regions": appended.regions,
         "repeated": appended.repeated,
