@@ -18,7 +18,7 @@ use crate::error::ReadError;
 /// Event to append. Start with [`event`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewEvent {
-    kind: String,
+    pub(crate) kind: String,
     id: Option<EventId>,
     metadata: BTreeMap<String, String>,
     payload: Bytes,

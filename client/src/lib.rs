@@ -77,6 +77,7 @@ mod state_cache;
 mod streams;
 mod subscribe;
 pub mod testing;
+mod timers;
 mod tls;
 mod transactions;
 mod typed;
@@ -94,7 +95,7 @@ pub use anabranch_core::cursor::Cursor;
 pub use anabranch_core::event::ProducerTag;
 pub use anabranch_core::groups::{GroupRefused, Outcome, Why as GroupRefusal};
 pub use anabranch_core::refusal::{
-    ConditionFailed, Inactive, Invalid, Refusal, WriteLost, WrongRevision,
+    ConditionFailed, Inactive, Invalid, Refusal, TimerState, WriteLost, WrongRevision,
 };
 pub use anabranch_core::retention::{RetentionPolicy, Rule, Scope};
 pub use anabranch_core::shard::shard_of;
@@ -133,6 +134,7 @@ pub use session::{BadToken, Session};
 pub use state_cache::StateCache;
 pub use streams::{ListedStream, StreamPage, Streams};
 pub use subscribe::{Message, Subscribe, Subscription};
+pub use timers::cancel_timer;
 #[doc(hidden)]
 pub use tls::system_roots;
 /// Status codes of refusals.
