@@ -2,9 +2,10 @@
 
 use std::io::Read;
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anabranch_client::{AppendError, Appended, Expect, Refusal, Regions, event};
+use anabranch_server::config::Span;
 use anyhow::{Context, Result, bail};
 use serde_json::json;
 
@@ -13,6 +14,7 @@ use super::aggregate::DEFINE_ONE;
 use super::connect::{Connect, explain};
 use super::print::clean;
 use super::query::Unless;
+use crate::date::date;
 
 /// Append one event
 #[derive(Debug, clap::Args)]
@@ -54,6 +56,15 @@ pub struct Args {
     /// Only prepare the event under this name; `anabranch transactions commit` appends it
     #[arg(long, value_name = "NAME", conflicts_with_all = ["expect", "Unless", "regions", "json"])]
     prepare: Option<String>,
+    /// Schedule the event under this id, instead of appending it now; needs --delay or --at
+    #[arg(long, value_name = "ID", requires = "due", conflicts_with = "prepare")]
+    timer: Option<String>,
+    /// Delay of the timer, such as 500ms, 10minutes or 30days
+    #[arg(long, value_name = "DURATION", group = "due", requires = "timer")]
+    delay: Option<Span>,
+    /// Due time of the timer: 2030-03-11 or '2030-03-11 08:30' (in UTC), or 2030-03-11T08:30:00+01:00
+    #[arg(long, value_name = "DATE", value_parser = date, group = "due", requires = "timer")]
+    at: Option<u64>,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -104,6 +115,11 @@ pub async fn run(args: Args) -> Result<Exit> {
     if let Some(subject) = args.subject {
         new = new.subject(subject);
     }
+    new = match (&args.timer, args.delay, args.at) {
+        (Some(id), Some(Span(delay)), _) => new.schedule_after(id, delay),
+        (Some(id), _, Some(at)) => new.schedule_at(id, UNIX_EPOCH + Duration::from_millis(at)),
+        _ => new,
+    };
     let client = args.connect.client().await?;
     if let Some(name) = args.prepare {
         client.prepare(&name, [(args.stream, new)]).await.map_err(explain)?;
@@ -117,7 +133,13 @@ pub async fn run(args: Args) -> Result<Exit> {
     if let Some(condition) = condition {
         append = append.condition(condition);
     }
-    tell(&args.stream, append.await, args.json)
+    match (append.await, args.timer) {
+        (Ok(_), Some(id)) if !args.json => {
+            println!("{}", clean(&format!("the timer {id} of {} is scheduled", args.stream)));
+            Ok(Exit::Done)
+        }
+        (outcome, _) => tell(&args.stream, outcome, args.json),
+    }
 }
 
 /// Prints the result of an append to `stream`.
@@ -176,6 +198,9 @@ fn refused(stream: &str, error: AppendError) -> anyhow::Error {
     }
     if let Some(failed) = error.condition_failed() {
         return anyhow::anyhow!("nothing was written: {}", clean(&failed.to_string()));
+    }
+    if let Some(Refusal::NotNow(why)) = error.refusal().filter(|_| error.timer_state().is_some()) {
+        return anyhow::anyhow!("nothing was written: {}", clean(&why.problem));
     }
     if let AppendError::NoDefinition { .. } = &error {
         return anyhow::anyhow!("nothing was written: {error}; {DEFINE_ONE}");

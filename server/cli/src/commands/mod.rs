@@ -43,6 +43,7 @@ mod status;
 mod stop;
 mod streams;
 mod subscribe;
+mod timers;
 mod times;
 mod transactions;
 mod upgrade;
@@ -90,6 +91,8 @@ enum Command {
     Groups(groups::Command),
     #[command(subcommand)]
     Schemas(schemas::Command),
+    #[command(subcommand)]
+    Timers(timers::Command),
     #[command(subcommand)]
     Transactions(transactions::Command),
     Streams(streams::Args),
@@ -217,6 +220,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Subscribe(args) => subscribe::run(args).await,
         Command::Groups(command) => groups::run(command).await,
         Command::Schemas(command) => schemas::run(command).await,
+        Command::Timers(command) => timers::run(command).await,
         Command::Transactions(command) => transactions::run(command).await,
         Command::Streams(args) => streams::run(args).await,
         Command::GiveUp(args) => give_up::run(args).await,

@@ -45,6 +45,7 @@ mod session;
 mod shards;
 mod slips;
 mod survivor;
+mod timers;
 mod traces;
 mod transactions;
 mod usage;

@@ -37,7 +37,7 @@ pub enum Fate {
     /// Schema. It could refuse events that were written before it or beside it, so the newest one of each
     /// category is appended after all events.
     Schema,
-    /// Record of a group, savepoint or transaction. It names events of the old installation, and stays behind.
+    /// Record of a group, savepoint, transaction or timer. The old installation may still act on it, so it stays behind.
     Progress,
     /// Rule of retention. It is only named, because an import never deletes.
     Rule,
@@ -63,7 +63,7 @@ impl Fate {
             Some(_) if is_copy => Self::Dropped,
             Some(Schema(_)) => Self::Schema,
             Some(Partitions) => Self::Partitions,
-            Some(Group(_) | Savepoint | Prepared | ProtocolState) => Self::Progress,
+            Some(Group(_) | Savepoint | Prepared | Timer | ProtocolState) => Self::Progress,
             Some(Retention) if entry.kind == retention::RULE_SET => Self::Rule,
             Some(Regions | Access | Audit | Heartbeat | Retention | Forgotten) => Self::Dropped,
             None | Some(Definition(_) | Policy(_) | Topic(_) | Metadata | Unknown) => {
@@ -206,7 +206,7 @@ impl Own {
     pub async fn settle(&self, client: &Client, remarks: &mut Remarks) {
         remarks.count(
             self.progress,
-            "records of consumer groups, savepoints and prepared transactions stay behind",
+            "records of consumer groups, savepoints, prepared transactions and timers stay behind",
         );
         remarks.count(
             self.rules,

@@ -5,6 +5,7 @@ mod copies;
 mod known;
 mod objection;
 mod outputs;
+mod timers;
 mod warnings;
 
 use std::collections::BTreeSet;
@@ -16,7 +17,7 @@ use anabranch_client::{
 use anabranch_core::kafka::{GROUP_PREFIX, TRANSACTION_PREFIX, WHOLE_EVERY};
 use anabranch_core::residency::Holders;
 use anabranch_core::retention::is_marker;
-use anabranch_core::subject;
+use anabranch_core::{subject, timer};
 use anabranch_proto::convert::required;
 use anabranch_server::kafka::recovery::{Fate, LostCommits};
 use anabranch_server::kurrentdb::event::LINK;
@@ -28,6 +29,7 @@ use self::copies::{APPENDED, append_all};
 use self::known::Known;
 use self::objection::{Objection, keep_together};
 use self::outputs::Outputs;
+use self::timers::LostTimers;
 use super::branches::Forks;
 use super::say;
 use crate::commands::Exit;
@@ -103,6 +105,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         region: &here.region,
         rules: Rules::in_force(&member).await?,
         commits: lost_commits(&sealed, From::Cursor(after.clone()), &origins).await?,
+        timers: LostTimers::find(read_lost().await?).await?,
         forks,
         known: Known::default(),
         outputs: Outputs::default(),
@@ -126,6 +129,7 @@ struct Recovery<'a> {
     region: &'a str,
     rules: Rules,
     commits: LostCommits,
+    timers: LostTimers,
     forks: Forks,
     known: Known,
     outputs: Outputs,
@@ -139,6 +143,7 @@ impl Recovery<'_> {
     async fn recover(&mut self, lost: LostAppend) -> Result<usize> {
         let LostAppend { mut producer, mut events, .. } = lost;
         let as_output = self.outputs.objection(self.member, &events).await?;
+        let is_firing = timers::is_firing(&events);
         let mut objections = Vec::new();
         for event in &mut events {
             let identity = event.source.as_ref().map(|source| source.identity);
@@ -148,7 +153,13 @@ impl Recovery<'_> {
             if let Some(source) = event.source.as_mut().filter(|_| fate == Some(Fate::Complete)) {
                 (producer, source.identity) = (None, id);
             }
-            objections.push(self.objection(event, fate, as_output).await?);
+            objections.push(match self.objection(event, fate, as_output).await? {
+                None => self.timers.objection(self.member, event, is_firing).await?,
+                objection => objection,
+            });
+        }
+        if objections.iter().any(|objection| matches!(objection, Some(Objection::Blocked(_)))) {
+            self.timers.note_blocked(&events);
         }
         keep_together(&mut events, &mut objections);
         let wanted = events.iter().zip(&objections).filter(|(_, objection)| objection.is_none());
@@ -176,7 +187,7 @@ impl Recovery<'_> {
         fate: Option<Fate>,
         as_output: Option<&'static str>,
     ) -> Result<Option<Objection>> {
-        let is_of_the_store = event.stream.starts_with('$')
+        let is_of_the_store = (event.stream.starts_with('$') && !timers::is_record(event))
             || (event.kind.starts_with('$') && *event.kind != *LINK && !self.forks.carries(event));
         let holders = take_holders(&mut event.metadata);
         let reason = if fate == Some(Fate::Redone) {
@@ -198,8 +209,12 @@ impl Recovery<'_> {
             "left out: its counter was deleted in the meantime"
         } else if let Some(reason) = barred(event, holders.as_ref(), &self.rules, self.region) {
             return Ok(Some(Objection::Blocked(reason)));
+        } else if !is_forgotten(self.member, event).await? {
+            return Ok(None);
+        } else if timers::is_record(event) {
+            Objection::Forgotten.reason()
         } else {
-            return Ok(is_forgotten(self.member, event).await?.then_some(Objection::Forgotten));
+            return Ok(Some(Objection::Forgotten));
         };
         Ok(Some(Objection::Unwanted(reason)))
     }
@@ -207,12 +222,13 @@ impl Recovery<'_> {
 
 /// Returns the reason why residency rules keep a payload from the member `here`, if they do.
 fn barred(lost: &Event, held_in: Option<&Holders>, now: &Rules, here: &str) -> Option<String> {
+    let stream = timer::target_of(&lost.stream);
     if let Some(holders) = held_in
-        && !now.confine(&lost.stream, holders)
+        && !now.confine(stream, holders)
     {
         return Some(format!("left out: it needs a residency rule that keeps it in {holders}"));
     }
-    let (_, holders) = now.covering(&lost.stream)?;
+    let (_, holders) = now.covering(stream)?;
     let is_excluded = holders.names().all(|name| name != here);
     is_excluded.then(|| format!("left out: only its holders {holders} can append it"))
 }

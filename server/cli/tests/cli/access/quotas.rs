@@ -164,3 +164,19 @@ async fn a_prepare_reserves_its_streams_until_it_is_decided() {
     node.done("access quota user ann streams 4");
     node.done("append job-4 Queued --user ann");
 }
+
+#[tokio::test]
+async fn a_timer_counts_as_a_stream_and_is_listed_only_to_its_readers() {
+    let (_dir, node) = Node::alone();
+    node.done("homes declare * eu --wait");
+    node.done("append wages-1 Paid --timer other --delay 1h");
+    let ann = node.user("ann", &["append orders", "read orders"]).await;
+    node.done("access quota user ann streams 3");
+    ann.append("orders-1", event("Placed")).await.unwrap();
+    for (id, fits) in [("a", true), ("b", true), ("c", false)] {
+        let scheduled = ann.append("orders-1", event("Due").schedule_after(id, SOON * 99)).await;
+        assert_eq!(scheduled.is_ok(), fits, "{scheduled:?}");
+    }
+    let listed = ann.timers(None, "").await.unwrap().timers;
+    assert_eq!(Vec::from_iter(listed.iter().map(|timer| &timer.id)), ["a", "b"]);
+}

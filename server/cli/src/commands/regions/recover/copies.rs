@@ -6,11 +6,14 @@ use anabranch_client::{Append, AppendError, Client, Event, NewEvent, ProducerTag
 use anabranch_core::Limits;
 use anabranch_core::happened::{RECOVERED_KEY, TIME_KEY};
 use anabranch_core::kafka::RECORD;
+use anabranch_core::timer::CANCELLED;
 use anabranch_server::kafka::recovery::keep_time;
 use anyhow::{Context as _, Result, bail};
 
 use super::super::branches::{has_operations, id_of_copy};
 use super::known::Known;
+use super::objection::WITH_ANOTHER;
+use super::timers::is_record;
 
 pub(super) const APPENDED: &str = "appended";
 /// Number of attempts to append a record to a compacted partition that others write too.
@@ -34,9 +37,16 @@ pub(super) async fn append_all(
     {
         return Ok(vec![APPENDED; lost.len()]);
     }
-    let mut outcomes = Vec::new();
-    for one in lost {
-        outcomes.push(append_alone(member, known, one).await?);
+    // A timer may have fired just now. No event may follow a cancellation that is refused.
+    let cancels = |one: &Event| is_record(one) && one.kind == CANCELLED;
+    let mut order = Vec::from_iter(0..lost.len());
+    order.sort_by_key(|nth| !cancels(lost[*nth]));
+    let mut outcomes = vec![WITH_ANOTHER; lost.len()];
+    for nth in order {
+        outcomes[nth] = append_alone(member, known, lost[nth]).await?;
+        if cancels(lost[nth]) && outcomes[nth] != APPENDED {
+            break;
+        }
     }
     Ok(outcomes)
 }
@@ -95,6 +105,9 @@ async fn append_alone(member: &Client, known: &mut Known, lost: &Event) -> Resul
             }
             Err(AppendError::Refused(Refusal::Tombstoned { .. })) => {
                 return Ok("left out: its stream is closed");
+            }
+            Err(error) if error.timer_state().is_some() => {
+                return Ok("left out: the timer has changed in the meantime");
             }
             Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {}
             Err(AppendError::Refused(

@@ -3,6 +3,8 @@
 use anabranch_client::Event;
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
 
+pub(super) const WITH_ANOTHER: &str = "left out: with another event of its append";
+
 /// Reason not to append a lost event.
 pub(super) enum Objection {
     /// The member has the event, has deleted it, or must decide it anew. The other events can do without it.
@@ -27,8 +29,7 @@ impl Objection {
 pub(super) fn keep_together(events: &mut [Event], objections: &mut [Option<Objection>]) {
     if objections.iter().any(|objection| matches!(objection, Some(Objection::Blocked(_)))) {
         for objection in objections {
-            objection
-                .get_or_insert(Objection::Unwanted("left out: with another event of its append"));
+            objection.get_or_insert(Objection::Unwanted(WITH_ANOTHER));
         }
     } else if objections.iter().any(Option::is_none) {
         for (event, objection) in events.iter_mut().zip(objections) {
