@@ -1,4 +1,4 @@
-"""Typed events, cached states, groups and projections, with TLS and a password: `applications.py POSTGRES US EU...`."""
+"""Typed events, cached states, groups, timers and projections, with TLS and a password: `applications.py POSTGRES US EU...`."""
 import asyncio
 import sqlite3
 import sys
@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
-from datetime import date, datetime, timezone
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
@@ -15,7 +15,8 @@ from uuid import UUID
 
 import psycopg
 from anabranch import (
-    AsyncClient, Behind, Client, EventQuery, Login, NewEvent, Projection, RetryAfter, StateCache, Tls, event,
+    AsyncClient, Behind, Client, EventQuery, Login, NewEvent, Projection, RetryAfter, StateCache, TimerRefused, Tls,
+    cancel_timer, event, schedule,
 )
 from pydantic import BaseModel, Field
 
@@ -216,6 +217,27 @@ def check_projection(name, connect):
         projection(lambda db, each: db.connection.commit()).run()
 
 
+def check_timers():
+    rang = event("alarm-1", "Rang", 7, tags=["loud"])
+    year_2100 = datetime(2100, 1, 1, 1, tzinfo=timezone(timedelta(hours=1)))
+    client.append([schedule(rang, "soon", after=0.2), schedule(rang, "far", at=year_2100), schedule(rang, "day", after=timedelta(days=1))])
+    fired = next(each for batch in client.follow("alarm-1") for each in batch.events)
+    assert (fired.type, fired.json(), fired.tags, fired.metadata["$timer"]) == ("Rang", 7, ["loud"], "soon")
+    assert [(each.id, each.due_unix_ms) for each in client.timers()][1:] == [("far", 4102444800000)]
+    client.append([cancel_timer("alarm-1", "far")])
+    for timer, state in [("soon", "fired"), ("far", "cancelled"), ("other", "unknown")]:
+        try:
+            client.append([event("alarm-1", "Stopped", {}), cancel_timer("alarm-1", timer)])
+        except TimerRefused as refused:
+            assert refused.state == state
+    assert [each.type for each in client.read("alarm-1")] == ["Rang"]
+    assert [each.id for each in client.timers("alarm-1")] == ["day"]
+    for kind, words, due in [(TypeError, "either", {}), (ValueError, "time zone", {"at": datetime(2100, 1, 1)}), (ValueError, "from 0", {"after": -1})]:
+        with raises(kind, words):
+            schedule(rang, "slip", **due)
+
+
+check_timers()
 check_typed_events()
 check_cached_states()
 check_starts_and_delays()

@@ -113,6 +113,7 @@ def check_applications(cluster: Cluster, program: str, file: Path | str) -> None
         cluster.must("eu", "access", "allow", "apps", verb, "*")
     cluster.must("eu", "access", "assign", "app", "apps")
     cluster.must("eu", "access", "password", "app", input="correct horse")
+    cluster.must("eu", "homes", "declare", "alarm", "us", "--wait")
     # Each region puts its own event first.
     for here, there in [("eu", "us"), ("us", "eu")]:
         cluster.kill(there)

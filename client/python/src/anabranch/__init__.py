@@ -6,11 +6,12 @@ from ._conflicts import Conflicts, EventRun, FoundConflict, Policy
 from ._dots import Dot, LostEvents
 from ._errors import (
     AnabranchError, Behind, ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused,
-    RegionsShort, RetryAfter, Unavailable, Unknown, Withheld, WriteLost,
+    RegionsShort, RetryAfter, TimerRefused, Unavailable, Unknown, Withheld, WriteLost,
 )
 from ._projection import Projection
 from ._query import Condition, EventQuery, QueryItem
 from ._states import StateCache
+from ._timers import cancel_timer, schedule
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order, Placeholder,
     RetryKey, Standing, Tls, event,
@@ -19,6 +20,7 @@ from .v1.classes_pb2 import HomedCategory
 from .v1.residency_pb2 import ResidencyRule
 from .v1.retention_pb2 import ErasureResponse as Erasure
 from .v1.retention_pb2 import RetentionRule
+from .v1.timers_pb2 import Timer
 from .v1.transactions_pb2 import Transaction
 
 __all__ = [
@@ -27,6 +29,6 @@ __all__ = [
     "Erasure", "Event", "EventQuery", "EventRun", "Expected", "Forgotten", "FoundConflict", "GivenUp", "GroupRefused",
     "HomedCategory", "Invalid", "Login", "LostEvents", "NewEvent", "NoDefinition", "Order", "Park", "Placeholder",
     "Policy", "Projection", "QueryItem", "Refused", "RegionsShort", "ResidencyRule", "RetentionRule", "RetryAfter",
-    "RetryKey", "Standing", "StateCache", "Tls", "Transaction", "Unavailable", "Unknown", "Withheld", "WriteLost",
-    "event",
+    "RetryKey", "Standing", "StateCache", "Timer", "TimerRefused", "Tls", "Transaction", "Unavailable", "Unknown",
+    "Withheld", "WriteLost", "cancel_timer", "event", "schedule",
 ]

@@ -88,6 +88,7 @@ class AsyncClient:
     remove_residency = awaited(Client.remove_residency)
     residency = awaited(Client.residency)
     in_doubt = iterated(Client.in_doubt)
+    timers = iterated(Client.timers)
     read = iterated(Client.read)
     query = iterated(Client.query)
     follow = iterated(Client.follow, endless=True)

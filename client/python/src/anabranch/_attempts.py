@@ -22,8 +22,8 @@ from grpc import StatusCode as Code
 
 from . import _cancel
 from ._errors import (
-    ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, Withheld,
-    WriteLost,
+    ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, TimerRefused, Unavailable,
+    Unknown, Withheld, WriteLost,
 )
 from ._health import may_wait_for_another_region
 from ._nodes import Node, Nodes
@@ -189,6 +189,8 @@ class Attempts:
         elif error.code() not in (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED):
             if QUERY_FIELDS.fullmatch(refusal.invalid.field):
                 message += "; queries and conditions need nodes of release 0.3.0 or later"
+            if refusal.invalid.field.startswith("timer."):
+                raise self.outcome(TimerRefused(refusal.invalid.problem, refusal)) from None
             other = NoDefinition if error.code() == Code.NOT_FOUND else Refused
             raise self.outcome(KINDS.get(reason, other)(message, refusal)) from None
         # Waiting does not repair damaged data, so each node is asked only once.

@@ -31,7 +31,9 @@ from ._types import (
 )
 from ._update import Update, listed
 from ._waits import blocking, finish, nested
-from .v1 import aggregates_pb2, events_pb2, groups_pb2, residency_pb2, retention_pb2, transactions_pb2, types_pb2
+from .v1 import (
+    aggregates_pb2, events_pb2, groups_pb2, residency_pb2, retention_pb2, timers_pb2, transactions_pb2, types_pb2,
+)
 
 S = TypeVar("S")
 # Default of a name. It differs from None, which is usually a value that is missing by mistake.
@@ -268,6 +270,14 @@ class Client:
         request = transactions_pb2.InDoubtRequest(prefix=prefix)
         for page in self._calls.pages(lambda node: node.transactions.InDoubt, request):
             yield from page.transactions
+
+    def timers(self, stream: str = "") -> Generator[timers_pb2.Timer, None, None]:
+        """Yields the timers that have not fired yet: those of a stream by id, or else all, the earliest first."""
+        if stream is None:
+            raise TypeError("stream is None; leave it out to list all timers")
+        request = timers_pb2.ListTimersRequest(stream=stream, limit=1000)
+        for page in self._calls.pages(lambda node: node.timers.List, request):
+            yield from page.timers
 
     def read(
         self,

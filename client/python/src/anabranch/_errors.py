@@ -41,6 +41,15 @@ class Invalid(Refused):
     """The request breaks a rule or a limit."""
 
 
+class TimerRefused(Invalid):
+    """A timer cannot be scheduled or cancelled in its present state."""
+
+    @property
+    def state(self) -> str:
+        """`unknown`, `waiting`, `fired`, `cancelled` or `dropped`."""
+        return self.refusal.invalid.field.removeprefix("timer.")
+
+
 class Withheld(Refused):
     """A residency rule keeps the payloads out of this region."""
 

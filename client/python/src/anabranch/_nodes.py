@@ -16,6 +16,7 @@ from .v1.events_pb2_grpc import EventsStub
 from .v1.groups_pb2_grpc import GroupsStub
 from .v1.residency_pb2_grpc import ResidencyStub
 from .v1.retention_pb2_grpc import RetentionStub
+from .v1.timers_pb2_grpc import TimersStub
 from .v1.transactions_pb2_grpc import TransactionsStub
 
 OPTIONS = [
@@ -48,6 +49,7 @@ class Node:
         self.aggregates = AggregatesStub(self.channel)
         self.groups = GroupsStub(self.channel)
         self.transactions = TransactionsStub(self.channel)
+        self.timers = TimersStub(self.channel)
         self.cluster = ClusterStub(self.channel)
         self.classes = ClassesStub(self.channel)
         self.conflicts = ConflictsStub(self.channel)

@@ -1,0 +1,40 @@
+"""Scheduled events (docs/develop/timers.md)."""
+import math
+from dataclasses import replace
+from datetime import datetime, timedelta
+
+from ._types import NewEvent
+
+
+def schedule(
+    event: NewEvent, timer: str, *, after: float | timedelta | None = None, at: datetime | None = None
+) -> NewEvent:
+    """Returns the request to append an event later: `after` so many seconds, or `at` a time. Pass it to `append`.
+
+    The stream needs a home. `timer` is the id for `cancel_timer`, and a stream can use each id only once.
+    """
+    if not isinstance(event, NewEvent):
+        raise TypeError(f"this {type(event).__name__} is not an event; make one with `event`")
+    if (after is None) == (at is None):
+        raise TypeError("schedule needs either after or at")
+    if at is None:
+        seconds = after.total_seconds() if isinstance(after, timedelta) else after
+        if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
+            raise ValueError(f"after must be a number of seconds from 0, or a timedelta, not {after!r}")
+        due = {"$after": str(math.ceil(seconds * 1000))}
+    elif isinstance(at, datetime) and at.utcoffset() is not None:
+        due = {"$at": str(max(0, math.ceil(at.timestamp() * 1000)))}
+    else:
+        raise ValueError(f"at must be a datetime with a time zone, not {at!r}")
+    return replace(event, type="", metadata={**(event.metadata or {}), "$timer": _id(timer), "$type": event.type, **due})
+
+
+def cancel_timer(stream: str, timer: str) -> NewEvent:
+    """Returns the cancellation of a timer. If the timer no longer waits, its append raises `TimerRefused`."""
+    return NewEvent(stream, "", metadata={"$timer": _id(timer), "$cancel": ""})
+
+
+def _id(timer: str) -> str:
+    if not isinstance(timer, str):
+        raise TypeError(f"timer must be a string, not {timer!r}")
+    return timer
