@@ -1,7 +1,7 @@
 // Does what applications.py does, with the TypeScript client.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { Behind, Client, event, EventTypes, Projection, RetryAfter, StateCache } from "anabranch";
+import { Behind, cancelTimer, Client, event, EventTypes, Projection, RetryAfter, schedule, StateCache } from "anabranch";
 import Sqlite from "better-sqlite3";
 import pg from "pg";
 import { z } from "zod";
@@ -134,6 +134,30 @@ async function checkProjection(name, connect, execute, rows) {
   await assert.rejects(projection((db) => execute(db, "COMMIT")).run(), /rebuild/);
 }
 
+async function checkTimers() {
+  const rang = event("alarm-1", "Rang", 7, { tags: ["loud"] });
+  const timers = async (...stream) => {
+    const all = [];
+    for await (const each of client.timers(...stream)) all.push(each);
+    return all;
+  };
+  const at = new Date("2100-01-01T00:00:00Z");
+  await client.append([schedule(rang, "soon", { afterMs: 200 }), schedule(rang, "far", { at }), schedule(rang, "day", { afterMs: 864e5 })]);
+  for await (const { events } of client.follow({ stream: "alarm-1" })) if (events.length) break;
+  assert.deepEqual((await timers()).map(({ id, dueUnixMs }) => [id, dueUnixMs]).slice(1), [["far", at.getTime()]]);
+  await client.append([cancelTimer("alarm-1", "far")]);
+  for (const [timer, state] of [["soon", "fired"], ["far", "cancelled"], ["other", "unknown"]]) {
+    await assert.rejects(client.append([...sold("alarm-1"), cancelTimer("alarm-1", timer)]), { name: "TimerRefused", state });
+  }
+  const fired = (await read("alarm-1")).map((each) => [each.type, each.json(), each.tags, each.metadata.$timer]);
+  assert.deepEqual(fired, [["Rang", 7, ["loud"], "soon"]]);
+  assert.deepEqual((await timers("alarm-1")).map(({ id }) => id), ["day"]);
+  for (const due of [{}, { after: 5 }, { afterMs: -1 }, { at: "2100" }, { at: new Date(NaN) }, { at, afterMs: 1 }]) {
+    assert.throws(() => schedule(rang, "slip", due), TypeError);
+  }
+}
+
+await checkTimers();
 await checkTypedEvents();
 await checkCachedStates();
 await checkStartsAndDelays();

@@ -9,8 +9,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Client as Node, Metadata, status as Code, type ServiceError } from "@grpc/grpc-js";
 import {
-  ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, Withheld,
-  WriteLost,
+  ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, TimerRefused, Unavailable,
+  Unknown, Withheld, WriteLost,
 } from "./errors.js";
 import { mayWaitForAnotherRegion } from "./health.js";
 import { type Method, type Nodes, refusalOf, unary } from "./nodes.js";
@@ -172,6 +172,7 @@ export class Attempts {
         this.key &&= { ...this.key, endpoints: this.region.endpoints };
       }
     } else if (code !== Code.UNAVAILABLE && code !== Code.RESOURCE_EXHAUSTED) {
+      if (refusal.invalid?.field.startsWith("timer.")) throw this.outcome(new TimerRefused(refusal.invalid.problem, refusal));
       const Kind = KINDS[reason] ?? (code === Code.NOT_FOUND ? NoDefinition : Refused);
       const isTooOld = QUERY_FIELDS.test(refusal.invalid?.field ?? "");
       const hint = isTooOld ? "; queries and conditions need nodes of release 0.3.0 or later" : "";

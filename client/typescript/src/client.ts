@@ -15,10 +15,11 @@ import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
 import type { RecordedEvent__Output } from "./generated/anabranch/v1/RecordedEvent.js";
 import { Health } from "./health.js";
 import { Member } from "./member.js";
-import { Aggregates, Events, Groups, refusalOf, Residency, Retention, Transactions } from "./nodes.js";
+import { Aggregates, Events, Groups, refusalOf, Residency, Retention, Timers, Transactions } from "./nodes.js";
 import { connect } from "./regions.js";
 import { Session } from "./session.js";
 import type { StateCache } from "./states.js";
+import type { Timer } from "./timers.js";
 import type {
   AggregateParts, Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, CursorReadOptions, Decide,
   Delivery, Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GivenUp, GiveUpOptions, GroupOptions,
@@ -193,6 +194,17 @@ export class Client {
     do {
       const { answer } = await this.calls.ask(Transactions.InDoubt, request);
       yield* answer.transactions;
+      request.after = answer.next;
+    } while (request.after);
+  }
+
+  /** Yields the timers that have not fired yet: those of a stream by id, or else all, the earliest first. */
+  async *timers(stream = ""): AsyncGenerator<Timer, void> {
+    if (arguments.length > 0) check.text("stream", arguments[0]);
+    const request = { stream, after: "", limit: 1000 };
+    do {
+      const { answer } = await this.calls.ask(Timers.List, request);
+      yield* answer.timers;
       request.after = answer.next;
     } while (request.after);
   }

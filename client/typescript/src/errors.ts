@@ -33,6 +33,12 @@ export class ConditionFailed extends Conflict {}
 /** The request breaks a rule or a limit. */
 export class Invalid extends Refused {}
 
+/** A timer cannot be scheduled or cancelled in its present state. */
+export class TimerRefused extends Invalid {
+  /** `unknown`, `waiting`, `fired`, `cancelled` or `dropped`. */
+  readonly state: string = this.refusal.invalid?.field.replace(/^timer\./, "") ?? "";
+}
+
 /** A residency rule keeps the payloads out of this region. */
 export class Withheld extends Refused {
   /** The holders of the payloads, sorted. */

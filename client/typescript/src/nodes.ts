@@ -10,6 +10,7 @@ import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
 import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
 import type { ResidencyDefinition } from "./generated/anabranch/v1/Residency.js";
 import type { RetentionDefinition } from "./generated/anabranch/v1/Retention.js";
+import type { TimersDefinition } from "./generated/anabranch/v1/Timers.js";
 import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
 import { schema } from "./generated/schema.js";
 import type { Status__Output as Status } from "./generated/Status.js";
@@ -27,6 +28,7 @@ export const Events = proto["anabranch.v1.Events"] as unknown as EventsDefinitio
 export const Aggregates = proto["anabranch.v1.Aggregates"] as unknown as AggregatesDefinition;
 export const Groups = proto["anabranch.v1.Groups"] as unknown as GroupsDefinition;
 export const Transactions = proto["anabranch.v1.Transactions"] as unknown as TransactionsDefinition;
+export const Timers = proto["anabranch.v1.Timers"] as unknown as TimersDefinition;
 export const Cluster = proto["anabranch.v1.Cluster"] as unknown as ClusterDefinition;
 export const Classes = proto["anabranch.v1.Classes"] as unknown as ClassesDefinition;
 export const Conflicts = proto["anabranch.v1.Conflicts"] as unknown as ConflictsDefinition;
