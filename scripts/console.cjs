@@ -279,6 +279,15 @@ async function tour(regions, browser) {
   await press("Yes, reset");
   await heading("tickets is 2 events behind");
 
+  await page.getByRole("link", { name: "Timers" }).click();
+  await sees("No timer is waiting");
+  await run("homes", "declare", "alarm", "eu", "--wait", "--endpoint", regions.at("eu"));
+  await run("append", "alarm-<b>", "Rang", "--timer", "wake-1", "--delay", "2hours", "--endpoint", regions.at("us"));
+  await sees("alarm-<b>");
+  await picture("timers");
+  await run("timers", "cancel", "alarm-<b>", "wake-1", "--endpoint", regions.at("us"));
+  await sees("No timer is waiting");
+
   await page.getByRole("link", { name: "Aggregates" }).click();
   await page.getByRole("link", { name: "stock-1" }).click();
   await heading("All regions have the same state");

@@ -291,3 +291,10 @@ groups:
         annotations:
           summary: "{{ $labels.region }}: group {{ $labels.group }} has {{ $value }} parked events"
           runbook_url: docs/runbooks/groups.md
+      - alert: AnabranchTimersOverdue
+        expr: max by (installation, region) (anabranch_timers_overdue_seconds) > 300
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: a timer was due {{ $value | humanizeDuration }} ago"
+          runbook_url: docs/runbooks/timers.md

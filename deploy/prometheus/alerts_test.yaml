@@ -301,6 +301,18 @@ tests:
           - exp_labels: {severity: ticket, region: eu, group: billing}
             exp_annotations: {summary: "eu: group billing has 3 parked events", runbook_url: docs/runbooks/groups.md}
 
+  - name: A timer that is overdue
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_timers_overdue_seconds{region="eu", node="1"}', values: 1200x30}
+      - {series: 'anabranch_timers_overdue_seconds{region="us", node="1"}', values: 1x30}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: AnabranchTimersOverdue
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: eu}
+            exp_annotations: {summary: "eu: a timer was due 20m 0s ago", runbook_url: docs/runbooks/timers.md}
+
   - name: The store of eu is away; us backs up daily, and asia never
     interval: 1m
     input_series:

@@ -13,11 +13,12 @@ const POLICY: &str = "default-src 'self'; object-src 'none'; base-uri 'none'; fr
                       form-action 'self'";
 
 /// Addresses of the pages. The document is the same for all of them.
-const PAGES: [&str; 9] = [
+const PAGES: [&str; 10] = [
     "/",
     "/region/{name}",
     "/streams",
     "/groups",
+    "/timers",
     "/aggregates",
     "/conflicts",
     "/proof",
@@ -34,7 +35,7 @@ macro_rules! files {
     };
 }
 
-static FILES: [(&str, &str, &str); 35] = files! {
+static FILES: [(&str, &str, &str); 37] = files! {
     "/console.css", "text/css; charset=utf-8", "pages/console.css";
     "/icon.svg", "image/svg+xml", "pages/icon.svg";
     "/app.js", SCRIPT, "pages/app.js";
@@ -49,6 +50,7 @@ static FILES: [(&str, &str, &str); 35] = files! {
     "/aggregates.js", SCRIPT, "pages/aggregates.js";
     "/conflicts.js", SCRIPT, "pages/conflicts.js";
     "/groups.js", SCRIPT, "pages/groups.js";
+    "/timers.js", SCRIPT, "pages/timers.js";
     "/proof.js", SCRIPT, "pages/proof.js";
     "/access.js", SCRIPT, "pages/access.js";
     "/runbook.js", SCRIPT, "pages/runbook.js";
@@ -57,6 +59,7 @@ static FILES: [(&str, &str, &str); 35] = files! {
     "/runbooks/certificates.md", TEXT, "../../../docs/runbooks/certificates.md";
     "/runbooks/clock.md", TEXT, "../../../docs/runbooks/clock.md";
     "/runbooks/damaged-record.md", TEXT, "../../../docs/runbooks/damaged-record.md";
+    "/runbooks/timers.md", TEXT, "../../../docs/runbooks/timers.md";
     "/runbooks/disk-full.md", TEXT, "../../../docs/runbooks/disk-full.md";
     "/runbooks/does-not-start.md", TEXT, "../../../docs/runbooks/does-not-start.md";
     "/runbooks/groups.md", TEXT, "../../../docs/runbooks/groups.md";

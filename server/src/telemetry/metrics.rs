@@ -131,6 +131,10 @@ impl Page {
     pub(super) fn group_parked(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("group_parked_events", "Events that a consumer group has parked", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
     }
+    pub(super) fn timers(&mut self, waiting: u64, overdue: Duration) {
+        self.gauge("timers_waiting", "Timers of all regions that have not fired yet", [([], waiting)]);
+        self.gauge("timers_overdue_seconds", "Time since the earliest of these timers was due; 0 if none is due", [([], overdue.as_secs_f64())])
+    }
 
     pub(super) fn leader(&mut self, leads: bool) {
         self.gauge("leader", "1 if this node is the leader of its region; otherwise 0", [([], u64::from(leads))])

@@ -193,6 +193,9 @@ impl Readings {
         page.conflicts(status.conflicts + purged.conflicts);
         page.concurrent_pairs(status.concurrent_pairs + purged.pairs);
         self.groups(page, shard, leads);
+        let timers = *shard.timers().summary().borrow();
+        let overdue_ms = timers.first_due_ms.map(|due| self.0.clock.unix_ms().saturating_sub(due));
+        page.timers(timers.waiting, Duration::from_millis(overdue_ms.unwrap_or(0)));
         page.leader(leads);
         page.elections(status.term);
         let followers = status.nodes.iter().filter(|_| leads);

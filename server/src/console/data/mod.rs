@@ -13,6 +13,7 @@ mod regions;
 mod residency;
 mod schemas;
 mod sent;
+mod timers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,6 +97,7 @@ pub(super) fn router(parts: super::Parts) -> Router {
         .route("/data/resolve", post(conflicts::resolve))
         .route("/data/groups", get(groups::list))
         .route("/data/group", get(groups::one).post(group_actions::act))
+        .route("/data/timers", get(timers::list))
         .route("/data/proof", get(proof::proof))
         .route("/data/access", get(access::list))
         .route("/data/explain", get(access::explain))

@@ -11,18 +11,20 @@ import * as regions from "./regions.js";
 import * as regionPage from "./region.js";
 import * as runbook from "./runbook.js";
 import * as streams from "./streams.js";
+import * as timers from "./timers.js";
 
 const MENU = [
   ["/", "Regions"],
   ["/streams", "Streams"],
   ["/groups", "Groups"],
+  ["/timers", "Timers"],
   ["/aggregates", "Aggregates"],
   ["/conflicts", "Conflicts"],
   ["/proof", "Proof"],
   ["/access", "Access"],
 ];
 const PAGES = {
-  "": regions, region: regionPage, streams, groups, aggregates, conflicts, proof, access, runbook,
+  "": regions, region: regionPage, streams, groups, timers, aggregates, conflicts, proof, access, runbook,
 };
 
 const main = document.getElementById("page");
