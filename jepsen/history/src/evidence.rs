@@ -8,6 +8,7 @@ use anabranch_client::{Context, Dot, Event, EventId, Order, Origin, Place, Stamp
 use anabranch_core::ShardId;
 use anabranch_core::event::category;
 use anabranch_core::rights;
+use anabranch_core::timer::target_of;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -334,7 +335,8 @@ impl Part {
         match self {
             Self::All => true,
             // Each shard has the store's own streams. In regional order, a read of one shows that of the first shard.
-            Self::Stream(name) if name.starts_with('$') && order == Order::Regional => {
+            // A timer is only in the shard of its event.
+            Self::Stream(name) if target_of(name).starts_with('$') && order == Order::Regional => {
                 stream == name && dot.origin.shard == ShardId(0)
             }
             Self::Stream(name) => stream == name,

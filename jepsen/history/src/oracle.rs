@@ -39,10 +39,10 @@ pub struct Oracle<'a> {
 
 /// Returns true for the streams of the store's own records, which a node may purge once they are spent.
 pub fn has_records(stream: &str) -> bool {
-    use SystemStream::{Group, Heartbeat, Prepared, ProtocolState, Retention};
+    use SystemStream::{Group, Heartbeat, Prepared, ProtocolState, Retention, Timer};
     matches!(
         SystemStream::of(stream),
-        Some(Group(_) | Heartbeat | Prepared | ProtocolState | Retention)
+        Some(Group(_) | Heartbeat | Prepared | ProtocolState | Retention | Timer)
     )
 }
 

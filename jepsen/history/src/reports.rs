@@ -15,6 +15,7 @@ use crate::checks::purging::Readings;
 use crate::checks::residency::Custody;
 use crate::checks::residency::marks::Sightings;
 use crate::checks::shards::Lived;
+use crate::checks::timers::Alarms;
 
 /// Reports of a run. Those of a workload that did not run are empty.
 #[derive(Debug, Default)]
@@ -47,6 +48,8 @@ pub struct Reports {
     pub custody: Custody,
     /// Places where their payloads were found.
     pub sightings: Sightings,
+    /// Experiences of the clients with timers.
+    pub alarms: Alarms,
     /// Reads of single nodes, and from old cursors.
     pub readings: Readings,
 }

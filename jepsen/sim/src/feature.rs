@@ -52,12 +52,14 @@ pub enum Feature {
     KurrentDb,
     /// Nodes back up on a schedule. Lost nodes and regions are restored from these backups.
     Backups,
+    /// Clients schedule and cancel events, while their home moves.
+    Timers,
 }
 
 use Feature::*;
 
 /// Each feature with its name, and the chance that a seed draws it.
-const ALL: [(Feature, &str, f64); 20] = [
+const ALL: [(Feature, &str, f64); 21] = [
     (Access, "access", 0.4),
     (Encryption, "encryption", 0.25),
     (Deletion, "deletion", 0.35),
@@ -78,6 +80,7 @@ const ALL: [(Feature, &str, f64); 20] = [
     (LargeRegions, "large-regions", 0.1),
     (KurrentDb, "kurrentdb", 0.3),
     (Backups, "backups", 0.3),
+    (Timers, "timers", 0.35),
 ];
 
 /// Features that switch another one on.

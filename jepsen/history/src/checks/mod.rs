@@ -40,6 +40,7 @@ pub mod shards;
 pub mod stamps;
 #[cfg(test)]
 pub(crate) mod testing;
+pub mod timers;
 pub mod transactions;
 pub mod walks;
 
@@ -108,6 +109,7 @@ pub fn with_reports(evidence: &Evidence, reports: &Reports) -> Vec<Verdict> {
         access::check(&reports.met, logs, &reports.access, &evidence.expectations),
         shards::check(&reports.lived),
         kurrentdb::check(&case, reports.log(), &reports.sessions),
+        timers::check(&evidence.expectations, reports.log(), &reports.alarms),
         backups::check(&reports.backups),
     ];
     let general = ALL.iter().map(|check| check(&case));

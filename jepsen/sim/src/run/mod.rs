@@ -11,6 +11,7 @@ mod observe;
 mod purging;
 mod residency;
 mod sharded;
+mod timers;
 mod verdicts;
 mod waiting;
 mod wear;
@@ -395,6 +396,7 @@ impl Run {
             Feature::Kafka,
             Feature::Access,
             Feature::Shards,
+            Feature::Timers,
         ]) {
             rested += self.await_quiet()?;
         }

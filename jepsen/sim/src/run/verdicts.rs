@@ -71,8 +71,8 @@ impl Run {
         // The hash makes two runs of a seed comparable.
         let Reports { met, told, sessions, backups, lived, decisions, custody, sightings, .. } =
             &reports;
-        let all =
-            format!("{:?}", (met, told, sessions, backups, lived, decisions, custody, sightings));
+        let all = (met, told, sessions, backups, lived, decisions, custody, sightings);
+        let all = format!("{all:?} {:?}", reports.alarms);
         let hash = blake3::hash(all.as_bytes()).to_hex();
         self.cluster.journal().note(format!("reports of the workloads: {hash:.16}"));
         reports

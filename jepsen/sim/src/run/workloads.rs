@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anabranch_core::timer;
 use anabranch_history::Reports;
 use anabranch_history::checks::{self, residency::PREPARES};
 use anabranch_workload::{Mix, Plan as Work, Reach};
@@ -9,7 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::watch;
 
 use super::hosts::{Shared, Stage};
-use super::{backups, conditions, guarded, kafka, kurrentdb, purging, residency, sharded};
+use super::{backups, conditions, guarded, kafka, kurrentdb, purging, residency, sharded, timers};
 use crate::cluster::Cluster;
 use crate::feature::{Feature, Features};
 use crate::nemesis::Plan;
@@ -65,7 +66,7 @@ impl Workload {
     }
 }
 
-static ALL: [Workload; 13] = [
+static ALL: [Workload; 14] = [
     Workload {
         clients: Some(guarded::clients),
         has_rested: |reports, _| reports.met.busy.is_empty(),
@@ -116,6 +117,11 @@ static ALL: [Workload; 13] = [
         clients: Some(kurrentdb::clients),
         has_rested: |reports, _| reports.sessions.busy.is_empty(),
         ..Workload::of(Feature::KurrentDb, &["$retention", "$$", "wallet", "memo", "cut"])
+    },
+    Workload {
+        clients: Some(timers::clients),
+        has_rested: |reports, _| reports.alarms.busy.is_empty(),
+        ..Workload::of(Feature::Timers, &[timer::PREFIX, checks::timers::ALARMS])
     },
     Workload { clients: Some(backups::clients), ..Workload::of(Feature::Backups, &[]) },
     Workload {
