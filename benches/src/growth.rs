@@ -12,6 +12,7 @@ mod reads;
 mod space;
 mod steady;
 mod store;
+mod timers;
 
 use std::path::{Path, PathBuf};
 
@@ -115,6 +116,8 @@ enum Case {
     Keys,
     /// Bucket, disk, cold reads, backups and a new node with tiered storage, by events
     Archive,
+    /// Memory, and time to fire 10,000 at once, by timers that wait
+    Timers,
 }
 
 /// Measured values with their names. Each run of a case gives the same names.
@@ -144,6 +147,7 @@ impl Case {
             Self::Aggregates => ("aggregates", &[1_000_000, 5_000_000]),
             Self::Keys => ("keys", &[4_000_000, 40_000_000]),
             Self::Archive => ("events", &[200_000, 2_000_000]),
+            Self::Timers => ("timers", &[10_000, 1_000_000]),
         }
     }
 
@@ -165,6 +169,7 @@ impl Case {
             Self::Aggregates => aggregates::many(args, launch, size).await,
             Self::Keys => keys::measure(args, launch, size).await,
             Self::Archive => archive::measure(args, launch, size).await,
+            Self::Timers => timers::measure(args, launch, size).await,
         }
     }
 }
