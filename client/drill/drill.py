@@ -67,7 +67,7 @@ class Drill:
                     safely = [] if name == "order" else ["--min-regions", "2"]
                     world.insist(self.home, "kafka", "create", kind + name, f"--partitions={partitions}", *safely)
             else:
-                homed = "kurrentdb*" if kind == "kurrentdb" else f"{kind}ledger"
+                homed = "kurrentdb*" if kind == "kurrentdb" else f"{kind}ledger*"
                 world.insist(self.home, "classes", "declare", homed, self.home, "--wait")
         # The first copy of an application creates its group, so the group's home is lost together with the others.
         for each in self.instances:

@@ -17,6 +17,8 @@ from world import PASSWORD, SOON, USER, World
 OUTPUTS = {"billing": "invoice", "shipping": "parcel"}
 PARTITIONS = {"order": 1, "invoice": 1, "parcel": 1, "ledger": 2}
 OPENING_BALANCE = 1000
+# Banks that schedule a notice with each transfer.
+WITH_TIMERS = ("python", "typescript")
 
 
 @dataclass(frozen=True)
@@ -144,6 +146,8 @@ def complaints(world: World, region: str, copies: list[Instance], groups: list[s
         yield from each_once(f"rows of the read model of {copy.name}", fold(orders), fold(rows))
 
     ledger = read("ledger")
+    if kind in WITH_TIMERS:
+        yield from each_once("notices", fold(ledger), fold(read("ledgernotice")))
     if kind == "kafka":
         yield from legs_add_up(ledger)
         transfers = [leg for leg in ledger if leg["amount"] > 0]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from anabranch import (
     Client, Conflict, Delivery, Dot, Event, GroupRefused, Login, NewEvent, StateCache, Tls, Unavailable, Unknown,
-    WriteLost, event,
+    WriteLost, event, schedule,
 )
 from service import OUTPUTS, SETTINGS, Json, ReadModel, booked, crash, note, sale, serve
 
@@ -53,7 +53,8 @@ def transfer(request: Json) -> None:
     def decide(history: list[Event]) -> list[NewEvent]:
         # A recovered transfer was decided on other balances, so it does not count.
         ledger = [each.json() for each in history if "recovered-from" not in each.metadata]
-        return [event("pythonledger-1", "Transferred", booked(request, ledger))]
+        notice = schedule(event("pythonledgernotice-1", "Noticed", sale(request)), request["id"], after=request["amount"])
+        return [event("pythonledger-1", "Transferred", booked(request, ledger)), notice]
 
     client.update("pythonledger-1", decide, expect_elsewhere=True, cache=ledgers if request["amount"] % 2 else None)
 

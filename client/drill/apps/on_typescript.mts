@@ -5,6 +5,7 @@ import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   Client, Conflict, type Decide, type Delivery, type Dot, type Event, GroupRefused, StateCache, Unavailable, Unknown, WriteLost, event,
+  schedule,
 } from "anabranch";
 
 interface Sale { id: string; amount: number }
@@ -57,7 +58,8 @@ const calls: Record<string, (request: Request) => Promise<string | void>> = {
       const balances = last ? (last.json() as { balances: number[] }).balances : [1000, 1000, 1000, 1000];
       balances[request.from] -= request.amount;
       balances[request.to] += request.amount;
-      return [event("typescriptledger-1", "Transferred", { ...request, balances })];
+      const notice = schedule(event("typescriptledgernotice-1", "Noticed", request), request.id, { afterMs: request.amount * 1000 });
+      return [event("typescriptledger-1", "Transferred", { ...request, balances }), notice];
     };
     if (request.amount % 2) await client.update("typescriptledger-1", decide, { expectElsewhere: true, cache: ledgers });
     else await client.update("typescriptledger-1", decide, { expectElsewhere: true });
