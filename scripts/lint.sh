@@ -62,8 +62,11 @@ check() {
 
 # Runs tsc in a copy, because the client's types have to be generated first.
 typescript() (
-    tar -c --exclude={node_modules,dist,generated} proto/anabranch client/typescript "$@" | tar -x -C "$work" &&
-        cd "$work" && ln -s "$tools/node_modules" . && ln -s "$tools/node_modules" client/typescript &&
+    # New pages of the console import exempt ones, which give their types and are not checked.
+    pages=server/src/console/pages
+    tar -c --exclude={node_modules,dist,generated} proto/anabranch client/typescript "$pages" "$@" |
+        tar -x -C "$work" && cd "$work" && grep "^$pages/.*js$" "$settings/exempt.txt" | xargs -r sed -i '1i // @ts-nocheck' &&
+        ln -s "$tools/node_modules" . && ln -s "$tools/node_modules" client/typescript &&
         (cd client/typescript && node build.js) || exit
     # The build has checked the client strictly. Plain JavaScript has no annotations.
     tsc --noEmit --allowJs --checkJs --strict --noImplicitAny false --skipLibCheck --module preserve --types node "$@"
