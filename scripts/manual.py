@@ -27,7 +27,7 @@ GUIDES = {
     "docs/develop/appending.md": "appending",
     "docs/develop/reading-and-subscribing.md": "reading",
 }
-WITHOUT_RUST = ["docs/develop/read-models.md"]
+WITHOUT_RUST = ["docs/develop/read-models.md", "docs/develop/timers.md"]
 PYTHON_ONLY = ["README.md", "docs/start/tutorial.md"]
 PORT = int(os.environ.get("MANUAL_PORT", 26100))
 DEFAULT_PORT = 7100
