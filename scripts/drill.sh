@@ -23,7 +23,7 @@ if [ ! -e installed ]; then
     tar -c -C "$root" --exclude={node_modules,dist,generated,src/anabranch/v1} proto client/{python,typescript} | tar -x
     python3 -m venv --without-pip venv
     PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
-        ./client/python confluent-kafka==2.16.2 kurrentdbclient==1.3.5
+        './client/python[typed]' confluent-kafka==2.16.2 kurrentdbclient==1.3.5
     echo '{}' >package.json
     npm install --silent --no-fund --no-audit ./client/typescript
     cp "$root/client/drill/apps/on_typescript.mts" .

@@ -12,6 +12,7 @@ from threading import Event
 
 from instance import COMMANDS, PINNED, Instance
 from judge import OUTPUTS, PARTITIONS, Loss, complaints, longest_pause
+from webhooks import Webhooks
 from world import PASSWORD, REGIONS, SOON, World, eventually
 
 FAULTS = ["loss", "rollback", "freeze", "one_way_cut", "deployment"]
@@ -25,6 +26,7 @@ class Drill:
         self.kinds = kinds
         self.dice = random.Random(seed)
         self.instances = [Instance(world, kind, region, seed) for kind in kinds for region in REGIONS]
+        self.webhooks = Webhooks(world, "pythonorder") if "python" in kinds else None
         # Home of all ledgers and topics.
         self.home = self.dice.choice(REGIONS)
         self.groups = ["billing"]
@@ -83,6 +85,8 @@ class Drill:
         for each in self.instances:
             if each.name != self.home:
                 each.start(each.name, self.groups)
+        if self.webhooks:
+            self.webhooks.start(self.home)
         self.say(f"the applications run; their home is {self.home}")
 
     def move_pinned(self, name: str, to: str) -> None:
@@ -205,6 +209,9 @@ class Drill:
                 for region in REGIONS:
                     for complaint in complaints(self.world, region, copies, self.groups, self.losses):
                         found.setdefault(f"{kind}: {complaint}", []).append(region)
+            for region in REGIONS if self.webhooks else ():
+                for complaint in self.webhooks.complaints(region):
+                    found.setdefault(f"webhook: {complaint}", []).append(region)
             self.check_alive()
             if not found or time.monotonic() > deadline:
                 return [f"{complaint} (read in {', '.join(regions)})" for complaint, regions in found.items()]
@@ -248,6 +255,8 @@ def main() -> None:
             drill.run(options.faults)
             wrong = drill.judge()
         finally:
+            if drill.webhooks:
+                drill.webhooks.stop()
             for each in drill.instances:
                 each.stop()
                 each.save_requests()

@@ -1,10 +1,12 @@
 """Judges the applications by their answers, their read models, and the events that they can still read."""
 
 import json
+import sqlite3
 import ssl
 from base64 import b64encode
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 from urllib.request import HTTPSHandler, ProxyHandler, Request as HttpRequest, build_opener
@@ -144,6 +146,10 @@ def complaints(world: World, region: str, copies: list[Instance], groups: list[s
     for copy in copies:
         rows = json.loads(copy.model.read_text())["rows"] if copy.model.exists() else []
         yield from each_once(f"rows of the read model of {copy.name}", fold(orders), fold(rows))
+        if kind == "python":
+            with closing(sqlite3.connect(copy.model.with_suffix(".db"))) as db:
+                table = Counter(db.execute("SELECT id, amount FROM orders"))
+            yield from each_once(f"rows of the projection of {copy.name}", fold(orders), table)
 
     ledger = read("ledger")
     if kind in WITH_TIMERS:

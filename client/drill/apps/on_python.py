@@ -1,16 +1,24 @@
 """The shop and the bank on the Python client."""
 
+import sqlite3
 import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from anabranch import (
-    Client, Conflict, Delivery, Dot, Event, GroupRefused, Login, NewEvent, StateCache, Tls, Unavailable, Unknown,
-    WriteLost, event, schedule,
+    Client, Conflict, Delivery, Dot, Event, GroupRefused, Login, NewEvent, Projection, StateCache, Tls, Unavailable,
+    Unknown, WriteLost, event, schedule,
 )
 from service import OUTPUTS, SETTINGS, Json, ReadModel, booked, crash, note, sale, serve
+
+
+@dataclass
+class Placed:
+    id: str
+    amount: int
 
 
 def connect() -> Client:
@@ -46,7 +54,7 @@ def answering(call: Callable[[Json], str | None]) -> Callable[[Json], Json]:
 
 
 def order(request: Json) -> str:
-    return client.append([event(f"pythonorder-{request['id']}", "Placed", sale(request))]).region
+    return client.append([event(f"pythonorder-{request['id']}", Placed(**sale(request)))]).region
 
 
 def transfer(request: Json) -> None:
@@ -76,7 +84,7 @@ def work(group: str) -> None:
 
     while True:
         try:
-            client.create_group(f"python{group}", category="pythonorder")
+            client.create_group(f"python{group}", category="pythonorder", types=["Placed"])
             client.consume(f"python{group}", issue, threading.Event())
         except (Unavailable, WriteLost, Unknown) as error:
             handle(error)
@@ -108,4 +116,24 @@ def project() -> None:
                 model.save(rest.cursor and rest.cursor.hex())
 
 
+def keep_table() -> None:
+    def reset(db: sqlite3.Cursor) -> None:
+        db.execute("CREATE TABLE IF NOT EXISTS orders (id TEXT, amount INTEGER)")
+        db.execute("DELETE FROM orders")
+
+    def apply(db: sqlite3.Cursor, each: Event) -> None:
+        placed = each.decode(Placed)
+        db.execute("INSERT INTO orders VALUES (?, ?)", [placed.id, placed.amount])
+
+    file = Path(SETTINGS["model"]).with_suffix(".db")
+    orders = Projection(client, "orders", connect=lambda: sqlite3.connect(file), reset=reset, apply=apply, category="pythonorder")
+    while True:
+        try:
+            orders.run()
+        except WriteLost as error:
+            note(error)
+            orders.rebuild()
+
+
+threading.Thread(target=keep_table, name="table", daemon=True).start()
 serve({call.__name__: answering(call) for call in (order, transfer, browse)}, project, work)
