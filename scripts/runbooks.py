@@ -92,6 +92,7 @@ def main() -> None:
         check_missing_payloads(folder, answers)
         check_backup_ahead(folder, answers)
         check_damage(folder, answers)
+        check_timers(folder, answers)
     alerts = Path(ROOT, "deploy/prometheus/alerts.yaml").read_text()
     unchecked = set(re.findall(r"runbook_url: \S+/([\w-]+)\.md", alerts)) - answers.checked
     assert not unchecked, f"alerts name the pages {unchecked}, but their commands did not run"
@@ -136,6 +137,17 @@ def check_damage(folder: str, answers: "Answers") -> None:
             file.seek(file.read().index(b"RottenLater"))
             file.write(b"r")
         answers.check("damaged-record", "events of this node's log cannot be read", "the region has no other node")
+
+
+def check_timers(folder: str, answers: "Answers") -> None:
+    """Asks another region about a timer whose home is down."""
+    with Holders("timers", 7101, sizes={"near": 1, "home": 1}, folder=folder, binary=BINARY) as cluster:
+        cluster.start("near", "home")
+        declare = ["homes", "declare", "seat", "home", "--wait"]
+        regions.eventually("all know the home", lambda: cluster.anabranch("home", *declare).returncode == 0)
+        cluster.must("home", "append", "seat-7", "HoldExpired", "--timer", "hold-1", "--delay", "1hour", "--regions", "2")
+        cluster.kill("home")
+        answers.check("timers", "seat-7 … hold-1 … HoldExpired", "homed in …")
 
 
 class Holders(regions.Regions):
