@@ -20,6 +20,8 @@ class Document:
         self.root: Node = yaml.safe_load(Path(file).read_text(encoding="utf-8"))
         self.offers: set[str] = set()
         self.demands: set[tuple[str, str]] = set()
+        # Sets of fields, of which an object in a request needs one.
+        self.forms: dict[str, list[set[str]]] = {}
         self.bounds: dict[tuple[str, str], float] = {}
         for path, item in self.root["paths"].items():
             for method in set(METHODS) & set(item):
@@ -46,6 +48,14 @@ class Document:
             for media, body in self.resolved(response).get("content", {}).items():
                 self.add_schema(f"{name} {code} {media} body", body["schema"], is_request=False)
 
+    def forms_of(self, schema: Node) -> list[set[str]]:
+        schema = self.resolved(schema)
+        choices = [[part] for part in schema.get("allOf", [])] + [schema[key] for key in ("anyOf", "oneOf") if key in schema]
+        forms = [set(schema.get("required", []))]
+        for parts in choices:
+            forms = [form | more for form in forms for part in parts for more in self.forms_of(part)]
+        return forms
+
     def add_schema(self, place: str, schema: Node, *, is_request: bool) -> None:
         schema = self.resolved(schema)
         self.offers.add(place)
@@ -53,7 +63,8 @@ class Document:
             values = schema.get(key, [])
             self.offers.update(f"{place} has the {key} {one}" for one in (values if isinstance(values, list) else [values]))
         if is_request:
-            self.demands.update((place, field) for field in schema.get("required", []))
+            if place not in self.forms:
+                self.forms[place] = self.forms_of(schema)
             self.bounds.update({(place, key): sign * schema[key] for key, sign in BOUNDS.items() if key in schema})
         else:
             self.offers.update(f"{place} always has {field}" for field in schema.get("required", []))
@@ -68,6 +79,10 @@ class Document:
 def breaks(old: Document, new: Document) -> Iterator[str]:
     yield from (f"no longer true: {fact}" for fact in old.offers - new.offers)
     yield from (f"{place} now requires {field}" for place, field in new.demands - old.demands if place in old.offers)
+    for place, forms in new.forms.items():
+        for form in old.forms.get(place, []):
+            missing = min((one - form for one in forms), key=len)
+            yield from (f"{place} now requires {field}" for field in missing)
     for (place, key), bound in new.bounds.items():
         if place in old.offers and bound < old.bounds.get((place, key), float("inf")):
             yield f"{place} has a stricter {key}"
