@@ -41,6 +41,17 @@ fn configuration_keys_keep_their_names_and_defaults() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn memory_defaults_to_that_of_the_machine() {
+    let site = Site::new();
+    site.configure("");
+    let effective: toml::Table = site.done("serve --check --config eu.toml").parse().unwrap();
+    let mib = anabranch_server::env::memory_granted().unwrap() >> 20;
+    let size = anabranch_server::config::Size::mib(mib);
+    assert_eq!(effective["memory"].as_str().unwrap(), size.to_string());
+}
+
+#[test]
 fn json_and_metrics_keep_their_names_and_types() {
     let mut site = Site::new();
     let mut facts = surface::fill(&mut site);

@@ -139,7 +139,8 @@ pub fn configuration(site: &Site) -> Facts {
             sections.push(format!("{table}.{key}").trim_start_matches('.').to_owned());
         }
     }
-    site.configure("");
+    // The default is the memory of the machine, and other sizes follow it. So all records are made with this one.
+    site.configure("memory = \"24102MiB\"\n");
     let effective: toml::Table = site.done("serve --check --config eu.toml").parse().unwrap();
     let tables = effective.iter().filter_map(|(name, value)| Some((&**name, value.as_table()?)));
     for (section, table) in tables.chain([("", &effective)]) {
