@@ -207,6 +207,34 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
 }
 
 #[tokio::test]
+async fn a_timer_that_fires_again_in_a_successor_keeps_its_webhook_id() {
+    let (_dir, regions) = two_regions_down();
+    let [mut eu, mut us] = Node::start(regions, |_| {});
+    eventually("the group is created", || {
+        eu.run("groups create hook --category order --ack-timeout 10").status.success()
+    });
+    let _ = group(&eu, 10).await;
+    eu.await_done("homes declare order eu --wait");
+    eu.done("append order-1 Expired --timer hold --delay 5s");
+    eu.await_done("append probe Probed --regions 2");
+    us.process.kill();
+    let target = Target::start(200);
+    let posted = async |node: &Node| {
+        let _webhook = webhook(node, &target.url);
+        eventually("it has fired", || node.done("read --stream order-1").contains("Expired"));
+        lag_falls_to(&node.root().group("hook"), 0).await;
+        BTreeSet::from_iter(std::mem::take(&mut target.site.lock().unwrap().ids))
+    };
+    let ids = posted(&eu).await;
+    assert_eq!(ids.len(), 1);
+    eu.process.kill();
+    us.process.spawn(anabranch::<&str>([]));
+    us.await_done("append probe Probed");
+    us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
+    assert_eq!(posted(&us).await, ids);
+}
+
+#[tokio::test]
 async fn a_target_that_is_gone_or_not_a_url_ends_the_webhook() {
     let (_dir, node) = Node::alone();
     let group = group(&node, 1).await;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anabranch_client::Event;
+use anabranch_core::timer;
 use anabranch_server::env::{Clock, SystemClock};
 use anyhow::{Context, Result, bail};
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -106,11 +107,13 @@ impl Target {
 /// has another one, and after a rollback, a new event may have the same one.
 fn webhook_id(event: &Event) -> String {
     let mut hasher = blake3::Hasher::new();
-    hasher
-        .update(&event.id().0)
-        .update(&event.happened_ms().to_le_bytes())
-        .update(event.stream.as_bytes());
-    hasher.finalize().to_hex()[..32].to_owned()
+    hasher.update(&event.id().0);
+    match event.metadata.get(timer::ID_KEY) {
+        // A firing that was lost with its region is repeated at a later time.
+        Some(timer) => hasher.update(format!("{timer}\0{}\0", event.kind).as_bytes()),
+        None => hasher.update(&event.happened_ms().to_le_bytes()),
+    };
+    hasher.update(event.stream.as_bytes()).finalize().to_hex()[..32].to_owned()
 }
 
 fn unanswered(error: reqwest::Error) -> Failure {
