@@ -20,7 +20,7 @@ class Document:
         self.root: Node = yaml.safe_load(Path(file).read_text(encoding="utf-8"))
         self.offers: set[str] = set()
         self.demands: set[tuple[str, str]] = set()
-        # Sets of fields, of which an object in a request needs one.
+        # An object in a request needs all fields of one of its forms.
         self.forms: dict[str, list[set[str]]] = {}
         self.bounds: dict[tuple[str, str], float] = {}
         for path, item in self.root["paths"].items():
@@ -56,15 +56,16 @@ class Document:
             forms = [form | more for form in forms for part in parts for more in self.forms_of(part)]
         return forms
 
-    def add_schema(self, place: str, schema: Node, *, is_request: bool) -> None:
+    def add_schema(self, place: str, schema: Node, *, is_request: bool, is_branch: bool = False) -> None:
         schema = self.resolved(schema)
         self.offers.add(place)
         for key in ("type", "enum", "const", "default"):
             values = schema.get(key, [])
             self.offers.update(f"{place} has the {key} {one}" for one in (values if isinstance(values, list) else [values]))
         if is_request:
-            if place not in self.forms:
-                self.forms[place] = self.forms_of(schema)
+            # The forms of a schema already cover its branches.
+            if not is_branch:
+                self.forms[place] = [form | more for form in self.forms.get(place, [set()]) for more in self.forms_of(schema)]
             self.bounds.update({(place, key): sign * schema[key] for key, sign in BOUNDS.items() if key in schema})
         else:
             self.offers.update(f"{place} always has {field}" for field in schema.get("required", []))
@@ -73,7 +74,7 @@ class Document:
         parts += [(place, part) for key in ("allOf", "anyOf", "oneOf") for part in schema.get(key, [])]
         for name, part in parts:
             if isinstance(part, dict):
-                self.add_schema(name, part, is_request=is_request)
+                self.add_schema(name, part, is_request=is_request, is_branch=name == place)
 
 
 def breaks(old: Document, new: Document) -> Iterator[str]:
