@@ -54,6 +54,7 @@ const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
 /// Largest request that is passed on. The largest ones carry session tokens and receipts.
 const REQUEST_BYTES_MAX: usize = 128 * 1024;
 pub(super) const STATUS: &str = "/anabranch.v1.Cluster/Status";
+pub(super) const LIST_STREAMS: &str = "/anabranch.v1.Events/ListStreams";
 const FINGERPRINT: &str = "/anabranch.v1.Cluster/Fingerprint";
 const PREPARE: &str = "/anabranch.v1.Aggregates/Prepare";
 const QUERY: &str = "/anabranch.v1.Aggregates/Query";
@@ -65,7 +66,7 @@ pub(super) const METHODS: [&str; 16] = [
     "/anabranch.v1.Groups/Describe",
     STATUS,
     FINGERPRINT,
-    "/anabranch.v1.Events/ListStreams",
+    LIST_STREAMS,
     "/anabranch.v1.Aggregates/Definitions",
     PREPARE,
     "/anabranch.v1.Aggregates/Get",

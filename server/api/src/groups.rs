@@ -111,6 +111,7 @@ impl Groups for Api {
                 .copy_group(call, name, v1::GroupChanged { repeated: true, session_token })
                 .await;
         }
+        self.await_group(shards.first(), name).await?;
         let is_concerned = |shard: &&Shard| {
             let concerns =
                 |asked| shard.state().region(|region| concerns(shard, region, name, asked));
@@ -261,7 +262,7 @@ impl Api {
         Call::new(self.pass(request.extensions()), within(request.metadata()))
     }
 
-    /// Checks the name of a group, and waits until this node holds what the caller has seen.
+    /// Checks the name of a group, and waits until this node holds the group and what the caller has seen.
     pub(super) async fn enter_group(
         &self,
         shard: &Shard,
@@ -269,7 +270,9 @@ impl Api {
         token: Bytes,
     ) -> Result<Context, Status> {
         check_group("group", name).map_err(Failed::from)?;
-        self.await_session(shard, token, 0).await
+        let seen = self.await_session(shard, token, 0).await?;
+        self.await_group(shard, name).await?;
+        Ok(seen)
     }
 
     /// Does the same, and refuses a caller that may not consume all events of the group.

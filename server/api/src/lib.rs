@@ -11,6 +11,7 @@ mod access;
 mod aggregates;
 mod append;
 mod append_many;
+mod arrival;
 mod backup;
 mod beside;
 mod classes;

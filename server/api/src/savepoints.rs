@@ -51,6 +51,7 @@ impl Api {
         let shard = self.gateway.shards().first();
         let seen = self.await_session(shard, session_token, 0).await?;
         if cursor.is_empty() {
+            self.await_arrival(shard, &stream, &|region| region.stream(&stream).is_some()).await?;
             let state = Arc::clone(shard.state());
             let target = Target::Stream(stream.clone());
             let saved = call

@@ -1,10 +1,10 @@
-//! Link between two regions. It runs through the test process, so that a test can cut it.
+//! Link between two regions. It runs through the test process, so that a test can cut or delay it.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Interval at which an idle link checks whether it is still needed.
 const LOOKS_AFTER: Duration = Duration::from_millis(50);
@@ -23,6 +23,7 @@ pub struct Link {
 struct State {
     cut: AtomicBool,
     over: AtomicBool,
+    delay: Mutex<Duration>,
 }
 
 impl Link {
@@ -47,6 +48,11 @@ impl Link {
         self.state.cut.store(true, Ordering::Relaxed);
     }
 
+    /// Sets the time that a packet takes in each direction.
+    pub fn delay(&self, one_way: Duration) {
+        *self.state.delay.lock().unwrap() = one_way;
+    }
+
     pub fn heal(&self) {
         self.state.cut.store(false, Ordering::Relaxed);
     }
@@ -54,14 +60,25 @@ impl Link {
 
 impl State {
     fn pass(&self, from: &UdpSocket, by: &UdpSocket, to: SocketAddr) {
-        let mut packet = vec![0; PACKET_BYTES_MAX];
-        while !self.over.load(Ordering::Relaxed) {
-            let Ok(bytes) = from.recv(&mut packet) else { continue };
-            if !self.cut.load(Ordering::Relaxed) {
-                // A node that is down does not receive packets. The network would lose them, too.
-                let _ = by.send_to(&packet[..bytes], to);
+        let (cable, arriving) = mpsc::channel::<(Instant, Vec<u8>)>();
+        thread::scope(|scope| {
+            scope.spawn(move || {
+                for (due, packet) in arriving {
+                    thread::sleep(due.saturating_duration_since(Instant::now()));
+                    // A node that is down does not receive packets. The network would lose them, too.
+                    let _ = by.send_to(&packet, to);
+                }
+            });
+            let mut packet = vec![0; PACKET_BYTES_MAX];
+            while !self.over.load(Ordering::Relaxed) {
+                let Ok(bytes) = from.recv(&mut packet) else { continue };
+                if !self.cut.load(Ordering::Relaxed) {
+                    let due = Instant::now() + *self.delay.lock().unwrap();
+                    cable.send((due, packet[..bytes].to_vec())).unwrap();
+                }
             }
-        }
+            drop(cable);
+        });
     }
 }
 

@@ -85,7 +85,7 @@ impl PersistentSubscriptions for KurrentDb {
         let call = self.enter_at_leader(&mut request).await?;
         let (terms, _) =
             Terms::asked(request.into_inner().options.ok_or_else(|| missing("options"))?)?;
-        let (name, group) = self.group(&call.pass, &terms.source, &terms.group)?;
+        let (name, group) = self.group(&call.pass, &terms.source, &terms.group).await?;
         let payload =
             serde_json::to_vec(&terms.settings).expect("settings have a JSON form").into();
         let event = Event {
@@ -104,7 +104,7 @@ impl PersistentSubscriptions for KurrentDb {
     async fn delete(&self, mut request: Request<wire::DeleteGroupRequest>) -> Done {
         let call = self.enter_at_leader(&mut request).await?;
         let options = request.into_inner().options.unwrap_or_default();
-        let (name, _) = self.group(&call.pass, &source_of(options.stream)?, &options.group)?;
+        let (name, _) = self.group(&call.pass, &source_of(options.stream)?, &options.group).await?;
         let number = self.state().region(|region| region.groups().next_number(&name));
         self.change(call, Record::Deleted { number }.event(&name)).await
     }
@@ -112,7 +112,8 @@ impl PersistentSubscriptions for KurrentDb {
     async fn replay_parked(&self, mut request: Request<wire::ReplayRequest>) -> Done {
         let call = self.enter_at_leader(&mut request).await?;
         let options = request.into_inner().options.unwrap_or_default();
-        let (name, group) = self.group(&call.pass, &source_of(options.stream)?, &options.group)?;
+        let (name, group) =
+            self.group(&call.pass, &source_of(options.stream)?, &options.group).await?;
         let mut parked =
             Vec::from_iter(group.parked().map(|(dot, failed)| (failed.stamp, dot.clone())));
         parked.sort();
@@ -131,7 +132,8 @@ impl PersistentSubscriptions for KurrentDb {
     ) -> Result<Response<wire::Infos>, Status> {
         let call = self.enter_at_leader(&mut request).await?;
         let options = request.into_inner().options.unwrap_or_default();
-        let (name, group) = self.group(&call.pass, &source_of(options.stream)?, &options.group)?;
+        let (name, group) =
+            self.group(&call.pass, &source_of(options.stream)?, &options.group).await?;
         Ok(Response::new(wire::Infos { infos: vec![self.info(name, group).await?] }))
     }
 
@@ -198,7 +200,7 @@ impl PersistentSubscriptions for KurrentDb {
             .await?
             .and_then(|first| first.join)
             .ok_or_else(|| missing("options"))?;
-        let (name, group) = self.group(&pass, &source_of(join.stream)?, &join.group)?;
+        let (name, group) = self.group(&pass, &source_of(join.stream)?, &join.group).await?;
         let quotas = pass.subscription().map_err(refused)?;
         let subscription = self.subscription(name, &group).await?;
         let Terms { source, group, filter, settings, .. } = subscription.terms.clone();
@@ -313,8 +315,14 @@ impl KurrentDb {
     }
 
     /// Returns the consumer group of a subscription with its name, if the caller may consume its events.
-    fn group(&self, pass: &Pass, source: &str, group: &str) -> Result<(String, Group), Status> {
+    async fn group(
+        &self,
+        pass: &Pass,
+        source: &str,
+        group: &str,
+    ) -> Result<(String, Group), Status> {
         let name = group_name(source, group);
+        self.api.await_group(self.gateway().shards().first(), &name).await?;
         let found = self.state().region(|region| region.groups().named(&name).ok().cloned());
         let found = found
             .filter(|found| {

@@ -1,6 +1,7 @@
 //! Users, permissions, quotas and the audit log, at real nodes.
 
 mod applications;
+mod arrival;
 mod certificates;
 mod conditions;
 mod exports;
