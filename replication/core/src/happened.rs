@@ -11,6 +11,8 @@ pub const REGION_KEY: &str = "$region";
 pub const ORIGIN_KEY: &str = "$origin";
 /// Metadata key for the dot that a recovered event had in its sealed region.
 pub const RECOVERED_KEY: &str = "recovered-from";
+/// Metadata key for the old and the new id of a recovered event, if they differ. A space separates them.
+pub const RENAMED_KEY: &str = "recovered-ids";
 
 /// Lead of an event's own time over its stamp that counts as the skew of clocks.
 pub const SKEW_MS: u64 = 60_000;

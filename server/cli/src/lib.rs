@@ -5,6 +5,7 @@ mod date;
 pub mod demo;
 pub mod history;
 mod input;
+mod recovered;
 pub mod screen;
 
 pub use commands::main;

@@ -6,7 +6,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use anabranch_core::happened::{ORIGIN_KEY, RECOVERED_KEY, REGION_KEY, TIME_KEY, parse_time};
+use anabranch_core::happened::{
+    ORIGIN_KEY, RECOVERED_KEY, REGION_KEY, RENAMED_KEY, TIME_KEY, parse_time,
+};
 use anabranch_core::kafka::{BINARY_KEY, KEY, NO_VALUE, RECORD};
 use anabranch_core::limits::EVENT_TAGS;
 use anabranch_core::query::{TAG_PREFIX, is_condition};
@@ -160,7 +162,7 @@ fn as_produced<'a>(
             NO_VALUE => record.value = None,
             APPEND_TIME => record.is_append_time = true,
             // An import or a recovery adds these.
-            ORIGIN_KEY | REGION_KEY | RECOVERED_KEY | "traceparent" => {}
+            ORIGIN_KEY | REGION_KEY | RECOVERED_KEY | RENAMED_KEY | "traceparent" => {}
             _ if is_condition(name, text) => {}
             // These are copies of headers.
             _ if (name == SUBJECT || (name.starts_with(TAG_PREFIX) && text.is_empty()))

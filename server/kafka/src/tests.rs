@@ -137,6 +137,7 @@ fn a_recovered_record_is_the_one_that_was_produced() {
     events[0].metadata.insert("append-time".to_owned(), String::new());
     for event in &mut events {
         event.metadata.insert("recovered-from".to_owned(), "eu/1:7".to_owned());
+        event.metadata.insert("recovered-ids".to_owned(), "old new".to_owned());
         super::recovery::keep_time(&event.kind, &mut event.metadata, 42);
     }
     let mut expected = records();

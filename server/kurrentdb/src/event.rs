@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use anabranch_base::utc::parse_date_ms;
 pub use anabranch_core::event::LINK;
-use anabranch_core::happened::{RECOVERED_KEY, TIME_KEY, parse_time};
+use anabranch_core::happened::{RECOVERED_KEY, RENAMED_KEY, TIME_KEY, parse_time};
 use anabranch_core::residency::WITHHELD;
 use anabranch_core::retention::TOMBSTONED;
 use anabranch_core::sequencer::{Expectation, Expected};
@@ -216,7 +216,7 @@ impl<'a> Facts<'a> {
                 TIME_KEY => unix_ms = parse_date_ms(value).unwrap_or(unix_ms),
                 CONTENT_TYPE => content_type = Some(value),
                 METADATA => text = Some(value.as_bytes().into()),
-                IMPORTED_FROM | RECOVERED_KEY | PIN | DELETES | TRACEPARENT => {}
+                IMPORTED_FROM | RECOVERED_KEY | RENAMED_KEY | PIN | DELETES | TRACEPARENT => {}
                 _ => rest.extend([(key, value)]),
             }
         }
@@ -294,6 +294,7 @@ mod tests {
         for bytes in [&b""[..], b"{ \"b\": 1, \"a\": 2 }", b"\xff\x00", b"\x00"] {
             let mut metadata = metadata_of(BINARY.to_owned(), bytes);
             metadata.insert(RECOVERED_KEY.to_owned(), "eu/1:7".to_owned());
+            metadata.insert(RENAMED_KEY.to_owned(), "old new".to_owned());
             let back = shown(metadata, "{}");
             assert_eq!((&back.metadata[..], &*back.system[CONTENT_TYPE]), (bytes, BINARY));
         }

@@ -30,13 +30,14 @@ use self::known::Known;
 use self::objection::{Objection, keep_together};
 use self::outputs::Outputs;
 use self::timers::LostTimers;
-use super::branches::Forks;
+use super::branches::{Forks, id_of_copy};
 use super::say;
 use crate::commands::Exit;
 use crate::commands::connect::Connect;
 use crate::commands::print::clean;
 use crate::commands::residency::rules::Rules;
 use crate::history::take_holders;
+use crate::recovered::note_ids;
 
 /// Longest wait until a sealed region that has just started has a leader.
 const LEADER_WITHIN: Duration = Duration::from_secs(10);
@@ -148,6 +149,7 @@ impl Recovery<'_> {
         for event in &mut events {
             let identity = event.source.as_ref().map(|source| source.identity);
             let fate = identity.and_then(|id| self.commits.fate_of(&event.stream, &event.dot, id));
+            let old_id = event.id();
             self.forks.rename(event);
             let id = event.id();
             if let Some(source) = event.source.as_mut().filter(|_| fate == Some(Fate::Complete)) {
@@ -157,6 +159,7 @@ impl Recovery<'_> {
                 None => self.timers.objection(self.member, event, is_firing).await?,
                 objection => objection,
             });
+            note_ids(event, old_id, id_of_copy(event));
         }
         if objections.iter().any(|objection| matches!(objection, Some(Objection::Blocked(_)))) {
             self.timers.note_blocked(&events);

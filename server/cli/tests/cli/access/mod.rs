@@ -15,7 +15,7 @@ mod quotas;
 mod readers;
 mod recipes;
 mod tricks;
-mod webhook;
+pub mod webhook;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;

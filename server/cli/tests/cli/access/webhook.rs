@@ -98,6 +98,17 @@ fn webhook(node: &Node, url: &str) -> Child {
     command.kill_on_drop(true).spawn().unwrap()
 }
 
+/// Runs the group `hook` in a region without access control. Returns the ids that were posted.
+pub async fn posted_ids(region: &Region) -> BTreeSet<String> {
+    let target = Target::start(200);
+    let arguments = ["groups", "webhook", "hook", &target.url, "-e", &region.endpoint];
+    let mut command = Command::from(anabranch(arguments));
+    command.env("ANABRANCH_WEBHOOK_SECRET", SECRET).kill_on_drop(true);
+    let _webhook = command.spawn().unwrap();
+    lag_falls_to(&crate::groups::client("any", region).group("hook"), 0).await;
+    BTreeSet::from_iter(std::mem::take(&mut target.site.lock().unwrap().ids))
+}
+
 async fn parked(group: &Group) -> Vec<String> {
     group.describe(None).await.unwrap().parked.into_iter().map(|one| one.stream).collect()
 }
@@ -183,11 +194,20 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
         eu.run("groups create hook --category order --ack-timeout 10").status.success()
     });
     let _ = group(&eu, 10).await;
+    let root = eu.root();
     eu.await_done("append probe Probed --regions 2");
     us.process.stop();
     let named = event("Placed").id(anabranch_client::EventId([7; 16]));
-    let root = eu.root();
     root.append("order-1", [event("Placed"), named.clone()]).and("order-2", named).await.unwrap();
+    // The copies of most of these have no room for their time.
+    for entries in 61..=64 {
+        let full =
+            (0..entries).fold(event("Placed"), |new, key| new.metadata(format!("k{key}"), ""));
+        root.append("order-4", full).await.unwrap();
+    }
+    for bytes in [16_000, 16_340, 16_360, 16_383] {
+        root.append("order-4", event("Placed").metadata("k", "x".repeat(bytes))).await.unwrap();
+    }
     let target = Target::start(200);
     let posted = async |node: &Node| {
         let _webhook = webhook(node, &target.url);
@@ -195,7 +215,7 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
         BTreeSet::from_iter(std::mem::take(&mut target.site.lock().unwrap().ids))
     };
     let ids = posted(&eu).await;
-    assert_eq!(ids.len(), 3);
+    assert_eq!(ids.len(), 11);
     eu.process.kill();
     us.process.spawn(anabranch::<&str>([]));
     us.await_done("append probe Probed");

@@ -3,6 +3,7 @@
 use tempfile::TempDir;
 
 use super::*;
+use crate::access::webhook::posted_ids;
 use crate::backup::{destroy, roll_back, save_disk};
 
 const RUNBOOK: &str = "docs/runbooks/region-set-back.md";
@@ -189,6 +190,37 @@ async fn a_joined_branch_keeps_the_elements_of_its_lists_and_revives_no_counter(
     recover_twice(&us, &eu);
     assert_eq!(list(&us).await, written);
     assert!(!spends_a_voucher(&us));
+}
+
+#[tokio::test]
+async fn a_joined_branch_keeps_its_webhook_ids_and_the_other_branch_has_none_of_them() {
+    let (_dir, [mut asia, mut eu, mut us]) = three_regions();
+    let definition = r#"{"category":"account","version":1,"fields":{"l":"list"}}"#;
+    crate::groups::client("eu", &eu).define(definition).await.unwrap();
+    at(&eu, "groups create hook --category account");
+    agree(&us);
+    eu.stop();
+    save_disk(&eu);
+    eu.start();
+    (0..3).for_each(|_| pay(&eu, 3));
+    roll_back(&mut eu);
+    asia.stop();
+    us.stop();
+    eu.start();
+    (0..2).for_each(|_| pay(&eu, 1));
+    done(["aggregate", "do", "account-2", "l insert 1", "--endpoint", &eu.endpoint]);
+    let of_the_branch = posted_ids(&eu).await;
+    assert_eq!(of_the_branch.len(), 3);
+    spawn(&mut asia);
+    spawn(&mut us);
+    [&eu, &us].into_iter().for_each(shows_the_fork);
+
+    eu.stop();
+    eventually("eu is silent", || try_at(&us, "regions remove eu --take-rights").is_ok());
+    spawn(&mut eu);
+    recover_twice(&us, &eu);
+    let all = posted_ids(&us).await;
+    assert_eq!((all.len(), all.intersection(&of_the_branch).count()), (6, 3));
 }
 
 fn recover_twice(member: &Region, sealed: &Region) {

@@ -12,6 +12,7 @@ use reqwest::{Client, Response, Url, redirect};
 use super::signing::Secrets;
 use crate::commands::WrongUsage;
 use crate::commands::print::as_json;
+use crate::recovered::{first_id, has_room};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// Bytes of an answer that are read, so that its connection can be used again.
@@ -107,13 +108,14 @@ impl Target {
 /// has another one, and after a rollback, a new event may have the same one.
 fn webhook_id(event: &Event) -> String {
     let mut hasher = blake3::Hasher::new();
-    hasher.update(&event.id().0);
+    hasher.update(format!("{}\0{}\0", event.stream, first_id(event)).as_bytes());
     match event.metadata.get(timer::ID_KEY) {
         // A firing that was lost with its region is repeated at a later time.
         Some(timer) => hasher.update(format!("{timer}\0{}\0", event.kind).as_bytes()),
-        None => hasher.update(&event.happened_ms().to_le_bytes()),
+        None if has_room(event) => hasher.update(&event.happened_ms().to_le_bytes()),
+        None => hasher.update(&event.payload),
     };
-    hasher.update(event.stream.as_bytes()).finalize().to_hex()[..32].to_owned()
+    hasher.finalize().to_hex()[..32].to_owned()
 }
 
 fn unanswered(error: reqwest::Error) -> Failure {
@@ -128,7 +130,7 @@ fn unanswered(error: reqwest::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use anabranch_client::{Dot, Place, Stamp};
+    use anabranch_client::{Dot, EventId, Place, Stamp};
     use anabranch_core::{Incarnation, Origin, RegionName, Seq, ShardId};
 
     use super::*;
@@ -154,7 +156,14 @@ mod tests {
             concurrency: None,
             source: None,
         };
-        assert_eq!(webhook_id(&at(1_800_000_000_000)), "b0a4d1eb41a84ee694527aed982bdb50");
+        assert_eq!(webhook_id(&at(1_800_000_000_000)), "791cb70a86c5c5d32a8db621699de688");
         assert_ne!(webhook_id(&at(1_800_000_000_000)), webhook_id(&at(1_800_000_000_001)));
+
+        let lost = at(1_800_000_000_000);
+        let mut copy = Event { own_id: Some(EventId([1; 16])), ..lost.clone() };
+        crate::recovered::note_ids(&mut copy, lost.id(), EventId([1; 16]));
+        assert_eq!(webhook_id(&copy), webhook_id(&lost));
+        let with_its_metadata = Event { own_id: Some(EventId([2; 16])), ..copy };
+        assert_ne!(webhook_id(&with_its_metadata), webhook_id(&lost));
     }
 }

@@ -6,14 +6,13 @@ use anabranch_client::{Append, AppendError, Client, Event, NewEvent, ProducerTag
 use anabranch_core::Limits;
 use anabranch_core::happened::{RECOVERED_KEY, TIME_KEY};
 use anabranch_core::kafka::RECORD;
-use anabranch_core::timer::CANCELLED;
 use anabranch_server::kafka::recovery::keep_time;
 use anyhow::{Context as _, Result, bail};
 
 use super::super::branches::{has_operations, id_of_copy};
 use super::known::Known;
 use super::objection::WITH_ANOTHER;
-use super::timers::is_record;
+use super::timers::is_cancellation;
 
 pub(super) const APPENDED: &str = "appended";
 /// Number of attempts to append a record to a compacted partition that others write too.
@@ -38,13 +37,12 @@ pub(super) async fn append_all(
         return Ok(vec![APPENDED; lost.len()]);
     }
     // A timer may have fired just now. No event may follow a cancellation that is refused.
-    let cancels = |one: &Event| is_record(one) && one.kind == CANCELLED;
     let mut order = Vec::from_iter(0..lost.len());
-    order.sort_by_key(|nth| !cancels(lost[*nth]));
+    order.sort_by_key(|nth| !is_cancellation(lost[*nth]));
     let mut outcomes = vec![WITH_ANOTHER; lost.len()];
     for nth in order {
         outcomes[nth] = append_alone(member, known, lost[nth]).await?;
-        if cancels(lost[nth]) && outcomes[nth] != APPENDED {
+        if is_cancellation(lost[nth]) && outcomes[nth] != APPENDED {
             break;
         }
     }

@@ -48,10 +48,9 @@ impl LostTimers {
             Some(id) if is_of_firing => timer::stream_of(&lost.stream, id),
             _ => return Ok(None),
         };
-        let cancels = is_record(lost) && lost.kind == CANCELLED;
         let blocked = |reason: &str| Some(Blocked(format!("left out: {reason}")));
         if self.blocked.contains(&stream) {
-            return Ok(if cancels {
+            return Ok(if is_cancellation(lost) {
                 blocked("the scheduling of its timer was left out")
             } else {
                 Some(Unwanted("left out: the scheduling of its timer was left out"))
@@ -85,6 +84,10 @@ fn fix_due_time(record: &mut Event) {
 
 pub(super) fn is_record(event: &Event) -> bool {
     timer::parts(&event.stream).is_some()
+}
+
+pub(super) fn is_cancellation(event: &Event) -> bool {
+    is_record(event) && event.kind == CANCELLED
 }
 
 /// Returns true if a region has made this append to fire timers.
