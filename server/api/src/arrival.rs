@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use anabranch_core::groups;
 use anabranch_core::region::Region;
+use anabranch_core::{Refusal, groups};
 use anabranch_engine::gateway::route::decoded;
 use anabranch_engine::shard::Shard;
+use anabranch_proto::convert::refusal_status;
 use anabranch_proto::{Message, v1};
 use anabranch_views::moved::Moved;
 use anabranch_views::read::revisions;
@@ -31,7 +32,7 @@ impl Api {
         if shard.state().region(exists) {
             return Ok(());
         }
-        self.await_arrival(shard, &groups::stream_of(name), &exists).await
+        self.await_arrival(shard, &format!("group {name}"), &groups::stream_of(name), &exists).await
     }
 
     /// Does the same for anything that `exists` finds, and that has its records in `stream`.
@@ -39,6 +40,7 @@ impl Api {
     pub(super) async fn await_arrival(
         &self,
         shard: &Shard,
+        what: &str,
         stream: &str,
         exists: &(dyn Fn(&Region) -> bool + Sync),
     ) -> Result<(), Status> {
@@ -64,8 +66,8 @@ impl Api {
             tokio::select! {
                 biased;
                 () = sleep_until(deadline) => {
-                    let late = || Status::unavailable(format!("{stream} has yet to reach this node; try again"));
-                    return if is_behind { Err(late()) } else { Ok(()) };
+                    let late = Refusal::no_leader(format!("{what} has yet to reach this node"));
+                    return if is_behind { Err(refusal_status(late)) } else { Ok(()) };
                 }
                 Some(answer) = answers.next() => {
                     let page: v1::ListStreamsResponse = answer.and_then(decoded).unwrap_or_default();

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anabranch_core::atlas::access::{Streams, Verb, of_group};
 use anabranch_core::groups::{SAVEPOINT_PREFIX, Settings};
 use anabranch_core::refusal::Invalid;
+use anabranch_core::region::Region;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Context, Cursor, Event, Refusal, SessionToken};
 use anabranch_engine::gateway::validate::check_group;
@@ -51,7 +52,8 @@ impl Api {
         let shard = self.gateway.shards().first();
         let seen = self.await_session(shard, session_token, 0).await?;
         if cursor.is_empty() {
-            self.await_arrival(shard, &stream, &|region| region.stream(&stream).is_some()).await?;
+            let exists = |region: &Region| region.stream(&stream).is_some();
+            self.await_arrival(shard, &format!("savepoint {name}"), &stream, &exists).await?;
             let state = Arc::clone(shard.state());
             let target = Target::Stream(stream.clone());
             let saved = call

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
+use anabranch_core::{Cursor, ReadOrder};
 use anabranch_proto::v1;
 use anabranch_proto::v1::cluster_client::ClusterClient;
 use anabranch_proto::v1::events_client::EventsClient;
+use anabranch_proto::v1::groups_client::GroupsClient;
+use anabranch_proto::v1::refusal::Reason;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Request};
 
 use super::carried::{ASIA, EU, US, World};
 use super::cluster::SOON;
-use super::{append_of, event};
+use super::{append_of, event, reason};
 
 pub(super) fn of_region<T>(region: &'static str, message: T) -> Request<T> {
     let mut request = Request::new(message);
@@ -66,4 +69,29 @@ async fn only_questions_are_passed_on_and_a_region_that_is_cut_off_is_unavailabl
     }
     let cut_off = at_eu.status(of_region("us", v1::StatusRequest::default())).await;
     assert_eq!(cut_off.unwrap_err().code(), Code::Unavailable);
+}
+
+/// Events take the way through us only after a while, but us answers questions at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_waits_in_vain_for_a_savepoint_gives_a_refusal_that_can_be_retried() {
+    let world = World::start().await;
+    let mut at_eu = GroupsClient::new(world.regions[EU].channel(0).await);
+    let mut at_asia = GroupsClient::new(world.regions[ASIA].channel(0).await);
+    let read = v1::SavepointRequest { name: "before".to_owned(), ..Default::default() };
+    let cursor = Cursor::start(ReadOrder::Regional).encode();
+    world.cut(EU, ASIA);
+    at_eu.savepoint(v1::SavepointRequest { cursor, ..read.clone() }).await.unwrap();
+    let until = Instant::now() + SOON;
+    while world.events(US) == 0 {
+        assert!(Instant::now() < until, "us gets the savepoint");
+        sleep(Duration::from_millis(5)).await;
+    }
+    while let Err(refused) = at_asia.savepoint(read.clone()).await {
+        assert!(Instant::now() < until, "asia gets the savepoint");
+        // On a busy machine, us may answer too late.
+        if !matches!(reason(&refused), Reason::Invalid(_)) {
+            assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+            assert!(refused.message().contains("savepoint before has yet to"), "{refused}");
+        }
+    }
 }
