@@ -194,6 +194,8 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
         eu.run("groups create hook --category order --ack-timeout 10").status.success()
     });
     let _ = group(&eu, 10).await;
+    // A removed region does not learn of later users.
+    eu.user("operator", &["read *", "append *", "consume *", "operate"]).await;
     let root = eu.root();
     eu.await_done("append probe Probed --regions 2");
     us.process.stop();
@@ -221,7 +223,6 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
     us.await_done("append probe Probed");
     us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
     eu.process.spawn(anabranch::<&str>([]));
-    us.user("operator", &["read *", "append *", "consume *", "operate"]).await;
     us.await_done(&format!("regions recover --from {} --user operator", eu.url));
     assert_eq!(posted(&us).await, ids);
 }
