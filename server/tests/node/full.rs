@@ -188,7 +188,7 @@ async fn a_node_out_of_open_files_reports_it_and_continues_when_it_can() {
     let nodes = vec![Some(start(&configs[0], &disk).await)];
     leader(&nodes).await;
     let mut region = Region { disks: vec![disk.clone()], nodes, written: 0 };
-    disk.set_open_files_max(disk.open_files());
+    disk.set_open_files_max(0);
     let shard = region.shard(0);
     let writer = shard.clone();
     let writing = tokio::spawn(async move {
