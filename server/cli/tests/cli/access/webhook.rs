@@ -65,6 +65,10 @@ impl Target {
         write!(stream, "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").ok()
     }
 
+    fn take_ids(&self) -> BTreeSet<String> {
+        BTreeSet::from_iter(std::mem::take(&mut self.site.lock().unwrap().ids))
+    }
+
     /// Answers with this status, until so many more posts have come.
     async fn answers(&self, status: u16, posts: usize) {
         let before = {
@@ -106,7 +110,25 @@ pub async fn posted_ids(region: &Region) -> BTreeSet<String> {
     command.env("ANABRANCH_WEBHOOK_SECRET", SECRET).kill_on_drop(true);
     let _webhook = command.spawn().unwrap();
     lag_falls_to(&crate::groups::client("any", region).group("hook"), 0).await;
-    BTreeSet::from_iter(std::mem::take(&mut target.site.lock().unwrap().ids))
+    target.take_ids()
+}
+
+async fn two_regions_with_a_group() -> (TempDir, [Node; 2]) {
+    let (dir, regions) = two_regions_down();
+    let [eu, us] = Node::start(regions, |_| {});
+    eventually("the group is created", || {
+        eu.run("groups create hook --category order --ack-timeout 10").status.success()
+    });
+    let _ = group(&eu, 10).await;
+    (dir, [eu, us])
+}
+
+/// Kills eu, starts us, and removes eu there.
+fn lose_eu(eu: &mut Node, us: &mut Node) {
+    eu.process.kill();
+    us.process.spawn(anabranch::<&str>([]));
+    us.await_done("append probe Probed");
+    us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
 }
 
 async fn parked(group: &Group) -> Vec<String> {
@@ -188,12 +210,7 @@ async fn events_that_always_fail_are_parked_and_let_the_others_pass() {
 
 #[tokio::test]
 async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
-    let (_dir, regions) = two_regions_down();
-    let [mut eu, mut us] = Node::start(regions, |_| {});
-    eventually("the group is created", || {
-        eu.run("groups create hook --category order --ack-timeout 10").status.success()
-    });
-    let _ = group(&eu, 10).await;
+    let (_dir, [mut eu, mut us]) = two_regions_with_a_group().await;
     // A removed region does not learn of later users.
     eu.user("operator", &["read *", "append *", "consume *", "operate"]).await;
     let root = eu.root();
@@ -214,14 +231,11 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
     let posted = async |node: &Node| {
         let _webhook = webhook(node, &target.url);
         lag_falls_to(&node.root().group("hook"), 0).await;
-        BTreeSet::from_iter(std::mem::take(&mut target.site.lock().unwrap().ids))
+        target.take_ids()
     };
     let ids = posted(&eu).await;
     assert_eq!(ids.len(), 11);
-    eu.process.kill();
-    us.process.spawn(anabranch::<&str>([]));
-    us.await_done("append probe Probed");
-    us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
+    lose_eu(&mut eu, &mut us);
     eu.process.spawn(anabranch::<&str>([]));
     us.await_done(&format!("regions recover --from {} --user operator", eu.url));
     assert_eq!(posted(&us).await, ids);
@@ -229,12 +243,7 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
 
 #[tokio::test]
 async fn a_timer_that_fires_again_in_a_successor_keeps_its_webhook_id() {
-    let (_dir, regions) = two_regions_down();
-    let [mut eu, mut us] = Node::start(regions, |_| {});
-    eventually("the group is created", || {
-        eu.run("groups create hook --category order --ack-timeout 10").status.success()
-    });
-    let _ = group(&eu, 10).await;
+    let (_dir, [mut eu, mut us]) = two_regions_with_a_group().await;
     eu.await_done("homes declare order eu --wait");
     eu.done("append order-1 Expired --timer hold --delay 5s");
     eu.await_done("append probe Probed --regions 2");
@@ -244,14 +253,11 @@ async fn a_timer_that_fires_again_in_a_successor_keeps_its_webhook_id() {
         let _webhook = webhook(node, &target.url);
         eventually("it has fired", || node.done("read --stream order-1").contains("Expired"));
         lag_falls_to(&node.root().group("hook"), 0).await;
-        BTreeSet::from_iter(std::mem::take(&mut target.site.lock().unwrap().ids))
+        target.take_ids()
     };
     let ids = posted(&eu).await;
     assert_eq!(ids.len(), 1);
-    eu.process.kill();
-    us.process.spawn(anabranch::<&str>([]));
-    us.await_done("append probe Probed");
-    us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
+    lose_eu(&mut eu, &mut us);
     assert_eq!(posted(&us).await, ids);
 }
 

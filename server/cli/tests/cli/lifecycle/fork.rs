@@ -180,14 +180,7 @@ async fn a_joined_branch_keeps_the_elements_of_its_lists_and_revives_no_counter(
         crate::groups::client("any", region).aggregate("todo-1").get().await.unwrap().value
     };
     let written = list(&eu).await;
-    spawn(&mut asia);
-    spawn(&mut us);
-    [&eu, &us].into_iter().for_each(shows_the_fork);
-
-    eu.stop();
-    eventually("eu is silent", || try_at(&us, "regions remove eu --take-rights").is_ok());
-    spawn(&mut eu);
-    recover_twice(&us, &eu);
+    join_the_branch_of_eu([&mut asia, &mut eu, &mut us]);
     assert_eq!(list(&us).await, written);
     assert!(!spends_a_voucher(&us));
 }
@@ -211,16 +204,21 @@ async fn a_joined_branch_keeps_its_webhook_ids_and_the_other_branch_has_none_of_
     done(["aggregate", "do", "account-2", "l insert 1", "--endpoint", &eu.endpoint]);
     let of_the_branch = posted_ids(&eu).await;
     assert_eq!(of_the_branch.len(), 3);
-    spawn(&mut asia);
-    spawn(&mut us);
-    [&eu, &us].into_iter().for_each(shows_the_fork);
-
-    eu.stop();
-    eventually("eu is silent", || try_at(&us, "regions remove eu --take-rights").is_ok());
-    spawn(&mut eu);
-    recover_twice(&us, &eu);
+    join_the_branch_of_eu([&mut asia, &mut eu, &mut us]);
     let all = posted_ids(&us).await;
     assert_eq!((all.len(), all.intersection(&of_the_branch).count()), (6, 3));
+}
+
+/// Starts the other regions, removes eu, and recovers its events in us.
+fn join_the_branch_of_eu([asia, eu, us]: [&mut Region; 3]) {
+    spawn(asia);
+    spawn(us);
+    [&*eu, &*us].into_iter().for_each(shows_the_fork);
+
+    eu.stop();
+    eventually("eu is silent", || try_at(us, "regions remove eu --take-rights").is_ok());
+    spawn(eu);
+    recover_twice(us, eu);
 }
 
 fn recover_twice(member: &Region, sealed: &Region) {
