@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs Kafka's clients into a temporary folder, and runs them against real nodes (docs/migrate/kafka.md). The nodes use the
-# ports 21300 to 21339, and 21352 to 21587.
+# ports 21300 to 21339, and 21352 to 21595.
 #
 #   scripts/kafka.sh          runs all checks
 #   scripts/kafka.sh WORD…    runs the checks that have one of these words in their names

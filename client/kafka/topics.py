@@ -1,6 +1,7 @@
 """The life of a topic: creation on first use, settings, compaction and deletion."""
 
 from collections.abc import Generator
+from concurrent.futures import Future, wait
 from contextlib import closing
 from functools import partial
 
@@ -162,6 +163,26 @@ def first_use_never_takes_a_category(_: World) -> str:
     return "only a record makes a log topic"
 
 
+def a_new_topic_waits_for_a_region_that_starts_late(_: World) -> str:
+    with Cluster(21588, "late", sizes={"eu": 1, "us": 1}) as cluster:
+        cluster.start("eu")
+        eu = Region(cluster, "eu")
+
+        def ask(topic: str, seconds: float, **config: str) -> Future:
+            asked = [NewTopic(topic, 1, config=config)]
+            return eu.admin.create_topics(asked, request_timeout=SOON, operation_timeout=seconds)[topic]
+
+        assert "us does not answer" in str(ask("hasty", 1).exception(SOON))
+        patient = ask("patient", SOON, **{"cleanup.policy": "compact"})
+        # This is longer than the node waits for the format of a new installation.
+        assert not wait([patient], timeout=4).done, patient.exception()
+        cluster.start("us")
+        patient.result(SOON)
+        assert settings(eu, "patient")["cleanup.policy"] == "compact"
+        assert "hasty" not in eu.admin.list_topics(timeout=SOON).topics
+    return "it gets its settings, and one that could not wait leaves nothing"
+
+
 def compaction_survives_a_purge_and_a_restore(_: World) -> str:
     lines = 'access.enabled = false\nlog = {segment-size = "64KiB", compact-every = "500ms", purge-after = "0s"}'
     with Restorable(21500, "compacted", sizes={"eu": 1}, settings=lines) as cluster:
@@ -193,4 +214,5 @@ CHECKS = [
     a_deleted_topic_begins_again,
     no_record_of_a_recreated_topic_is_skipped,
     first_use_never_takes_a_category,
+    a_new_topic_waits_for_a_region_that_starts_late,
 ]

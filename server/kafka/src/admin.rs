@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::configs::{edited, entries, read_set};
 use super::connection::Session;
 use super::coordinator::frontier_of;
+use super::patience::Patience;
 use super::residency::home_for;
 use super::topics::permitted;
 use super::wire::{Fault, In, Out, Read};
@@ -59,14 +60,14 @@ pub(super) async fn create_topics(
         };
         Ok((name, partitions, configs))
     })?;
-    let _timeout_ms = from.i32()?;
+    let patience = Patience::of_request(from.i32()?);
     let only_checks = from.since(1, In::bool)?.unwrap_or_default();
     let replicas = session.gateway().neighbours().len() as i16;
     session.kafka.catch_up().await;
     out.throttle(2).length(topics.len());
     for (name, partitions, configs) in topics {
         let created = match &configs {
-            Ok(configs) => session.create(&name, partitions, configs, only_checks).await,
+            Ok(configs) => session.create(&name, partitions, configs, only_checks, patience).await,
             Err(fault) => Err(fault.clone()),
         };
         out.text(&name).since(7, |out| out.uuid(session.kafka.topic_id(&name)));
@@ -108,6 +109,10 @@ pub(super) async fn create_partitions(
 
 fn exists(category: &str) -> Fault {
     Fault::new(Code::TopicAlreadyExists, format!("the topic {} exists", topic_of(category)))
+}
+
+fn is_homed(region: &Region, category: &str) -> bool {
+    region.homes().of_category(category).is_some()
 }
 
 fn growth(shape: &Shape, partitions: u32, most: u32) -> Result<Submission, Fault> {
@@ -172,13 +177,14 @@ impl Session {
         partitions: u32,
         configs: &Configs,
         only_checks: bool,
+        patience: Patience,
     ) -> Result<(), Fault> {
         let name = &self.category_for(&[Verb::Append, Verb::Declare], topic)?;
         let (gateway, state) = (self.gateway(), self.kafka.state());
         if !self.is_free(name).await {
             return Err(exists(name));
         }
-        if !configs.is_empty() && !self.await_format().await {
+        if !configs.is_empty() && !self.await_format(patience).await {
             tracing::warn!(topic, "a topic cannot have settings until the upgrade is finalized");
         }
         // A refusal after the declaration would leave the home behind.
@@ -194,22 +200,11 @@ impl Session {
         if only_checks {
             return Ok(());
         }
-        let is_homed = |region: &Region| region.homes().of_category(name).is_some();
-        let was_homed = state.region(is_homed);
-        if !was_homed {
-            self.check_all_answer().await?;
-        }
-        let declare = |region: &Region| {
-            let home = home_for(region, name, gateway.identity().region());
-            let epoch = region.homes().next_epoch(name);
-            let declared = Change::Declared { category: name.clone(), home, epoch };
-            Ok((!is_homed(region)).then(|| declared.event().into()))
-        };
-        self.change(self.admin_call(), &declare).await?;
+        let was_homed = patience.repeat(|| self.declare_home(name)).await?;
         let add = |region: &Region| {
             let mut added = creation(region, name, partitions, configs)?;
             // Another caller may have given up, and ended the home.
-            if !is_homed(region) {
+            if !is_homed(region, name) {
                 return Err(Fault::new(
                     Code::RequestTimedOut,
                     "the regions have not confirmed its home",
@@ -239,6 +234,21 @@ impl Session {
             });
         }
         Ok(())
+    }
+
+    /// Gives a category a home, unless it has one. Returns true if it had one.
+    async fn declare_home(&self, name: &str) -> Result<bool, Fault> {
+        if self.kafka.state().region(|region| is_homed(region, name)) {
+            return Ok(true);
+        }
+        self.check_all_answer().await?;
+        let declare = |region: &Region| {
+            let home = home_for(region, name, self.gateway().identity().region());
+            let epoch = region.homes().next_epoch(name);
+            let declared = Change::Declared { category: name.to_owned(), home, epoch };
+            Ok((!is_homed(region, name)).then(|| declared.event().into()))
+        };
+        self.change(self.admin_call(), &declare).await.map(|()| false)
     }
 
     /// Refuses unless all regions answer. Each of them can append to a category, so each must confirm a new home.
@@ -271,9 +281,13 @@ impl Session {
     }
 
     /// Waits a moment until topics can have settings. Returns false if they cannot.
-    async fn await_format(&self) -> bool {
-        let deadline = Instant::now() + FINALIZED_WITHIN;
+    async fn await_format(&self, patience: Patience) -> bool {
         let allows = || self.kafka.state().region(|region| region.format().allows(Feature::TOPICS));
+        if !allows() {
+            // A new installation gets its format only after its regions have met.
+            let _ = patience.repeat(|| self.check_all_answer()).await;
+        }
+        let deadline = Instant::now() + FINALIZED_WITHIN;
         while !allows() && Instant::now() < deadline {
             sleep(LOOK_EVERY).await;
         }

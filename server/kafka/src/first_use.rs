@@ -9,6 +9,7 @@ use anabranch_core::region::Region;
 use anabranch_core::topic::{Configs, Topic};
 
 use super::connection::Session;
+use super::patience::Patience;
 use super::wire::Fault;
 
 /// Number of topics with a state at which no more are announced. Each takes memory on every node.
@@ -54,7 +55,9 @@ impl Session {
     pub(super) async fn create_announced(&self, topic: &str) -> Result<(), Fault> {
         let Ok(name) = category_of(topic) else { return Ok(()) };
         let Some(partitions) = self.announced(&name).await else { return Ok(()) };
-        match Box::pin(self.create(topic, partitions, &Configs::new(), false)).await {
+        match Box::pin(self.create(topic, partitions, &Configs::new(), false, Patience::none()))
+            .await
+        {
             Ok(()) | Err(Fault { code: Code::TopicAlreadyExists, .. }) => Ok(()),
             // A region is away. No record was written, and the client asks again.
             Err(Fault { code: Code::RequestTimedOut | Code::InvalidRequest, why, .. }) => {

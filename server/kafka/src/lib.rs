@@ -30,6 +30,7 @@ mod lost;
 mod memo;
 mod once;
 mod partition;
+mod patience;
 mod produce;
 mod progress;
 mod promises;
