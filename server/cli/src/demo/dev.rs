@@ -11,11 +11,12 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use super::cluster::{Cluster, Plan};
 use super::serve::{interrupted, keep_running};
+use super::sight;
 use super::switch::Order;
 use super::wan::{self, Map, Profile};
 use super::{FIRST_PORT, Folder, NODES};
 
-/// Longest wait until all nodes serve.
+/// Longest wait until all nodes serve, and then until the regions are linked.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// Run Anabranch on this machine, without any set-up
@@ -88,5 +89,13 @@ async fn start(plan: &Plan) -> anyhow::Result<Cluster> {
     let cluster = Cluster::open(plan).await?;
     let ready = tokio::time::timeout(READY_WITHIN, cluster.serves()).await;
     ready.with_context(|| format!("the nodes do not serve after {READY_WITHIN:?}"))?;
+    // Kept data may have regions that never link up again, and the user needs `dev` to look at them.
+    let linked = tokio::time::timeout(READY_WITHIN, sight::linked(&cluster.endpoints())).await;
+    linked.unwrap_or_else(|_| {
+        eprintln!(
+            "warning: the regions are not linked after {READY_WITHIN:?}; see `anabranch status`"
+        );
+        Ok(())
+    })?;
     Ok(cluster)
 }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::cluster::Endpoints;
 use super::patience::Patience;
 
 /// Pause between two requests.
@@ -57,6 +58,12 @@ impl Sight {
     }
 }
 
+/// Returns the status of each node that answers.
+async fn statuses(nodes: &[Client]) -> Vec<wire::StatusResponse> {
+    let asked = nodes.iter().map(|node| timeout(ANSWER_WITHIN, node.status()));
+    join_all(asked).await.into_iter().flatten().flatten().collect()
+}
+
 /// Latest status of every region.
 pub type Sights = Arc<Mutex<BTreeMap<RegionName, Sight>>>;
 
@@ -70,8 +77,7 @@ pub async fn watch(
 ) {
     let ask = async {
         loop {
-            let asked = nodes.iter().map(|node| timeout(ANSWER_WITHIN, node.status()));
-            let answers = join_all(asked).await.into_iter().flatten().flatten().collect();
+            let answers = statuses(&nodes).await;
             sights.lock().entry(region.clone()).or_default().update(answers);
             sleep(EVERY).await;
         }
@@ -105,9 +111,55 @@ pub async fn ready(
     }
 }
 
+/// Waits until every region has a leader, and these leaders are linked.
+///
+/// # Errors
+/// An address is not valid.
+pub async fn linked(regions: &[Endpoints]) -> anyhow::Result<()> {
+    let nodes: Vec<_> =
+        regions.iter().map(Endpoints::clients_of_nodes).collect::<Result<_, _>>()?;
+    loop {
+        let answers = join_all(nodes.iter().map(|nodes| statuses(nodes))).await;
+        let leaders = answers.into_iter().map(|all| all.into_iter().find(|s| s.leader == s.node));
+        if leaders.collect::<Option<Vec<_>>>().is_some_and(|leaders| are_linked(&leaders)) {
+            return Ok(());
+        }
+        sleep(EVERY / 5).await;
+    }
+}
+
+/// Returns true if any two regions that count each other as members know each other, and have a direct link.
+fn are_linked(leaders: &[wire::StatusResponse]) -> bool {
+    let entry = |of: &wire::StatusResponse, about: &wire::StatusResponse| {
+        let entry = of.regions.iter().find(|entry| entry.region == about.region)?;
+        Some(entry.link == "direct" && !entry.incarnation.is_empty())
+    };
+    let mut pairs = leaders.iter().flat_map(|a| leaders.iter().map(move |b| (a, b)));
+    pairs.all(|(a, b)| a.region == b.region || entry(b, a).and(entry(a, b)).unwrap_or(true))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn regions_are_linked_once_all_links_between_members_are_direct() {
+        let says = |region: &str, links: &[(&str, &str)]| {
+            let entry = |(region, link): &(&str, &str)| wire::RegionStatus {
+                region: region.to_string(),
+                link: link.to_string(),
+                incarnation: vec![1].into(),
+                ..Default::default()
+            };
+            let regions = links.iter().map(entry).collect();
+            wire::StatusResponse { region: region.to_owned(), regions, ..Default::default() }
+        };
+        let eu = || says("eu", &[("eu", "own"), ("us", "direct")]);
+        assert!(!are_linked(&[eu(), says("us", &[("eu", "down")])]));
+        assert!(!are_linked(&[eu(), says("us", &[("eu", "relayed")])]));
+        let removed = says("asia", &[("eu", "down"), ("us", "down")]);
+        assert!(are_linked(&[eu(), says("us", &[("eu", "direct")]), removed]));
+    }
 
     #[test]
     fn the_leader_of_the_newest_term_is_believed_and_its_changes_are_counted() {

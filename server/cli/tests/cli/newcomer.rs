@@ -106,8 +106,9 @@ fn the_documentation_can_be_followed_backwards_in_three_regions_of_dev() {
 #[test]
 fn a_region_of_dev_can_be_killed_started_and_sealed() {
     let dev = Dev::start(&["dev", "--regions", "3", "--port", "22200"]);
+    // A new topic needs all regions, and a test creates one at once.
+    assert_eq!(dev.direct_links(), 6);
     refused(&["dev", "kill", "mars", "--port", "22200"], "the regions are eu, us, asia");
-    eventually("all links are direct", || dev.direct_links() == 6);
     refused(&["dev", "remove", "asia", "--port", "22200"], "asia");
     assert_eq!(run_page("docs/start/local-regions.md", &dev.exports), 12);
     assert_eq!(dev.stop(), Some(0));
