@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
-# (client/cases/README.md). Also runs the code of the manual, in all three languages. The nodes use the ports 21100 to
+# (jepsen/clients/cases/README.md). Also runs the code of the manual, in all three languages. The nodes use the ports 21100 to
 # 21191 and 26100 to 26399, and free ones from 10000 to 15999.
 #
 # Needs Python 3.11 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH,
@@ -21,7 +21,7 @@ stop_jobs() {
 trap 'stop_jobs; rm -rf "$work"' EXIT
 
 # A build writes beside its sources, so it gets a copy without the results of earlier builds.
-tar -c --exclude={node_modules,dist,generated,src/anabranch/v1} proto client server/login/testdata | tar -x -C "$work"
+tar -c --exclude={node_modules,dist,generated,src/anabranch/v1} proto client jepsen/clients server/login/testdata | tar -x -C "$work"
 cd "$work"
 mkdir python typescript
 
@@ -51,9 +51,9 @@ code() {
 # Runs both tables of cases at the same time, each with its own nodes.
 run_cases() {
     local python=$1 language=$2 port=$3 failed=0
-    "$python" -u ../client/cases/check_regions.py "$language" $((port + 40)) >regions.log 2>&1 &
+    "$python" -u ../jepsen/clients/cases/check_regions.py "$language" $((port + 40)) >regions.log 2>&1 &
     local regions=$!
-    "$python" -u ../client/cases/check.py "$language" "$port" &
+    "$python" -u ../jepsen/clients/cases/check.py "$language" "$port" &
     trap stop_jobs EXIT
     wait $! || failed=1
     wait $regions || failed=1
@@ -88,13 +88,13 @@ check_typescript() {
         express@5.3.0 pg@8.23.1 zod@4.7.0 better-sqlite3@12.6.2 @types/better-sqlite3@9.6.0
     code js "$guides/web-applications.md" >web_shop.mjs
     code ts ../client/typescript/README.md >readme.mts
-    cp ../client/cases/{*.mts,applications.mjs} .
+    cp ../jepsen/clients/cases/{*.mts,applications.mjs} .
     "${tsc[@]}" ./*.mts
     run_cases python3 typescript 21120
 }
 
 # All mostly wait, so they run at the same time.
-python3 -u client/cases/check_regions.py rust 21180 >rust.log 2>&1 &
+python3 -u jepsen/clients/cases/check_regions.py rust 21180 >rust.log 2>&1 &
 rust=$!
 check_python >python.log 2>&1 &
 python=$!

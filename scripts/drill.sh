@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a shop and a bank on each client while regions are cut off, frozen, lost and rolled back (client/drill/README.md).
+# Runs a shop and a bank on each client while regions are cut off, frozen, lost and rolled back (jepsen/clients/drill/README.md).
 # The nodes use the ports 22100 to 22123.
 #
 #   scripts/drill.sh [--seed N] [--apps NAME…] [--faults NAME…] [--port FIRST] [--timed]
@@ -26,7 +26,7 @@ if [ ! -e installed ]; then
         './client/python[typed]' confluent-kafka==2.16.2 kurrentdbclient==1.3.5
     echo '{}' >package.json
     npm install --silent --no-fund --no-audit ./client/typescript
-    cp "$root/client/drill/apps/on_typescript.mts" .
+    cp "$root/jepsen/clients/drill/apps/on_typescript.mts" .
     tools=client/typescript/node_modules
     $tools/.bin/tsc --strict --skipLibCheck --module nodenext --lib es2022 --typeRoots $tools/@types --types node ./*.mts
     touch installed
@@ -37,4 +37,4 @@ unset PYTHONDONTWRITEBYTECODE
 export PYTHONPYCACHEPREFIX=$PWD/compiled
 cd "$(mktemp -d run-XXXX)"
 [ -z "${DRILL_FOLDER:-}" ] || echo "The logs are in $PWD."
-../venv/bin/python -u "$root/client/drill/drill.py" "$@"
+../venv/bin/python -u "$root/jepsen/clients/drill/drill.py" "$@"

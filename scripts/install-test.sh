@@ -11,7 +11,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 root=$PWD
-job=$root/client/cases/installed/job
+job=$root/jepsen/clients/cases/installed/job
 port=${INSTALL_TEST_PORT:-21900}
 endpoint=http://127.0.0.1:$((port + 1))
 

@@ -51,7 +51,7 @@ download_kcat() {
 install_others() {
     echo '{}' >package.json
     npm install --silent --no-fund --no-audit kafkajs@2.2.4 @platformatic/kafka@1.35.0
-    cp "$root"/client/kafka/*.mjs .
+    cp "$root"/jepsen/clients/kafka/*.mjs .
     # Without a list of packages, there is nothing to download.
     download_kcat 2>/dev/null || { apt-get update -qq && download_kcat; }
     for package in ./*.deb; do dpkg-deb --extract "$package" kcat; done
@@ -62,12 +62,12 @@ if [ "${1:-}" = cost ]; then
     # A build writes beside its sources, so it gets a copy.
     tar -c -C "$root" --exclude=src/anabranch/v1 proto client/python | tar -x
     install_python ./client/python
-    venv/bin/python -u "$root/client/kafka/cost.py" "${@:2}"
+    venv/bin/python -u "$root/jepsen/clients/kafka/cost.py" "${@:2}"
 else
     install_others &
     install_python kafka-python==3.0.13 aiokafka==0.15.0 cramjam==2.15.1
     # Faust needs an older aiokafka.
     install_into apps quixstreams==3.28.1 faust-streaming==0.15.3 aiokafka==0.14.0
     wait $!
-    venv/bin/python -u "$root/client/kafka/check.py" "$@"
+    venv/bin/python -u "$root/jepsen/clients/kafka/check.py" "$@"
 fi

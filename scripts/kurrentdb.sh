@@ -7,7 +7,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-checks=$PWD/client/kurrentdb
+checks=$PWD/jepsen/clients/kurrentdb
 ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
 export ANABRANCH
 work=$(mktemp -d)

@@ -16,7 +16,7 @@ from_debian=shellcheck=0.9.0-1
 # tsc has the version with which the client is built.
 manifests=("$root"/client/typescript/package{,-lock}.json)
 frozen='(^|/)(releases|fixtures)/[0-9]+\.[0-9]+\.[0-9]+/'
-tests='^client/(cases|drill|kafka|kurrentdb)/|(^|/)(tests?|check)/'
+tests='^jepsen/clients/.*/|(^|/)(tests?|check)/'
 
 settings=$root/scripts/lint
 tools=$root/target/tools/lint

@@ -23,4 +23,4 @@ for package in ./*.deb; do dpkg-deb --extract "$package" .; done
 python3 -m venv --without-pip venv
 PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
     confluent-kafka==2.16.2 kurrentdbclient==1.3.5
-venv/bin/python -u "$root/client/cases/networks.py"
+venv/bin/python -u "$root/jepsen/clients/cases/networks.py"

@@ -12,7 +12,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "client"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "jepsen/clients"))
 from regions import SOON, Regions, eventually
 
 PORT = int(os.environ.get("UPGRADE_PORT", "21000"))

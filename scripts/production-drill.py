@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 REPOSITORY = Path(__file__).resolve().parents[1]
-sys.path.append(str(REPOSITORY / "client"))
+sys.path.append(str(REPOSITORY / "jepsen/clients"))
 from regions import BINARY, eventually  # noqa: E402
 
 NODES = {region: [f"{region}-{node}" for node in (1, 2, 3)] for region in ("eu", "us", "asia")}

@@ -15,7 +15,7 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "client"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "jepsen/clients"))
 import regions
 
 ROOT = Path(__file__).parent.parent

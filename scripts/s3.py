@@ -24,7 +24,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "client"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "jepsen/clients"))
 from regions import Regions, eventually
 
 TOOLS = Path(__file__).resolve().parents[1] / "target/tools/seaweedfs"

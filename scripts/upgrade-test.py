@@ -19,7 +19,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "client"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "jepsen/clients"))
 from regions import Regions, eventually
 
 LAST_RELEASE = "0cb36f22"

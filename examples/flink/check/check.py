@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parents[2] / "client" / "kafka"))
+sys.path.append(str(HERE.parents[2] / "jepsen/clients/kafka"))
 from cluster import SOON, Cluster, eventually
 
 CHECKS = ["client", "billing", "source"]

@@ -44,7 +44,7 @@ class Cluster(Regions):
         for end in [".pem", "-key.pem"]:
             shutil.copy(f"eu{end}", f"app{end}")
         for name in ["jwks.json", "alice.jwt"]:
-            shutil.copy(Path(__file__).parents[2] / "server/login/testdata" / name, name)
+            shutil.copy(Path(__file__).parents[3] / "server/login/testdata" / name, name)
         assert succeeds("certs", "init", "other", "--regions", "eu")
 
     def settings_of(self, region: str) -> str:

@@ -1,6 +1,6 @@
 // Does what dcb.py does, with the TypeScript client.
 import assert from "node:assert/strict";
-import { Client, ConditionFailed, event } from "../typescript/dist/index.js";
+import { Client, ConditionFailed, event } from "../../../client/typescript/dist/index.js";
 
 const PATIENT = { timeoutMs: 60_000, attemptTimeoutMs: 30_000, regionPatienceMs: 60_000 };
 const fallbackRegions = { eu: [process.argv[2]], us: [process.argv[3]] };

@@ -1,6 +1,6 @@
 // Does what groups.py does, with the TypeScript client.
 import { EventEmitter, once } from "node:events";
-import { Client, event, GroupRefused, Park } from "../typescript/dist/index.js";
+import { Client, event, GroupRefused, Park } from "../../../client/typescript/dist/index.js";
 
 const client = new Client([process.argv[2]]);
 await client.append(["Slow", "Fails", "Bad", "Output", "Late"].map((type) => event("job-1", type, {})));

@@ -36,7 +36,7 @@ class Sqlite:
     """The Python example."""
 
     def __init__(self, endpoint):
-        self.example = [Path(__file__).parent / "../python/examples/projection.py", "balances.db", endpoint]
+        self.example = [Path(__file__).parent / "../../../client/python/examples/projection.py", "balances.db", endpoint]
 
     def run(self):
         return running(sys.executable, *self.example)

@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { promisify } from "node:util";
-import { Client, event } from "../typescript/dist/index.js";
-import { Transactions } from "../typescript/dist/nodes.js";
+import { Client, event } from "../../../client/typescript/dist/index.js";
+import { Transactions } from "../../../client/typescript/dist/nodes.js";
 
-const grpc = createRequire(new URL("../typescript/", import.meta.url))("@grpc/grpc-js");
+const grpc = createRequire(new URL("../../../client/typescript/", import.meta.url))("@grpc/grpc-js");
 const asked = [];
 const node = new grpc.Server();
 node.addService(Transactions, {

@@ -1,6 +1,6 @@
 // Does what sessions.py does, with the TypeScript client.
 import assert from "node:assert";
-import { Session } from "../typescript/dist/session.js";
+import { Session } from "../../../client/typescript/dist/session.js";
 
 const session = new Session();
 for (let nth = 0; nth < 12; nth++) session.add(Buffer.alloc(3000, nth), []);

@@ -1,6 +1,6 @@
 // Slips and unusual handlers with the TypeScript client: `slips.mjs ENDPOINT`. None may go wrong silently.
 import assert from "node:assert/strict";
-import { Client, event } from "../typescript/dist/index.js";
+import { Client, event } from "../../../client/typescript/dist/index.js";
 
 const client = new Client([process.argv[2]], { timeoutMs: 60_000, attemptTimeoutMs: 30_000 });
 const one = [event("slip-1", "Made", {})];

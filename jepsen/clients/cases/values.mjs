@@ -1,6 +1,6 @@
 // Does what values.py does, with the TypeScript client.
 import assert from "node:assert/strict";
-import { Client } from "../typescript/dist/index.js";
+import { Client } from "../../../client/typescript/dist/index.js";
 
 const client = new Client([process.argv[2]]);
 const fields = { sum: "pn-counter", note: "lww-register" };

@@ -60,7 +60,7 @@ def quix_moves_to_another_region_and_counts_exactly(world):
 
     def count(region):
         return running(
-            f"quix-{region.name}", PYTHON, HERE / "../../examples/quix/count.py", region.brokers, f"state-{region.name}"
+            f"quix-{region.name}", PYTHON, HERE / "../../../examples/quix/count.py", region.brokers, f"state-{region.name}"
         )
 
     world.category_topic("visit", numbered("visit", 300))

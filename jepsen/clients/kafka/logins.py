@@ -12,7 +12,7 @@ from confluent_kafka import KafkaError, TopicPartition
 from confluent_kafka.admin import NewPartitions
 from librdkafka import Region, refused, result, take, values
 
-TESTDATA = Path(__file__).parents[2] / "server/login/testdata"
+TESTDATA = Path(__file__).parents[3] / "server/login/testdata"
 PASSWORD = "correct horse, battery=staple"
 # The users with a password, by the mechanism that they log in with.
 USERS = {

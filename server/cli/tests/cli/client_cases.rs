@@ -1,4 +1,4 @@
-//! The table of cases for all clients, with the Rust client. `client/cases/README.md` explains the steps.
+//! The table of cases for all clients, with the Rust client. `jepsen/clients/cases/README.md` explains the steps.
 
 use std::future::IntoFuture;
 use std::io::{Read, Write};
@@ -22,7 +22,7 @@ use crate::access::{in_repository, issuer};
 use crate::region::{Region, eventually, two_regions_down};
 use crate::{anabranch, certificates};
 
-const CASES: &str = include_str!("../../../../client/cases/cases.json");
+const CASES: &str = include_str!("../../../../jepsen/clients/cases/cases.json");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rust_client_passes_the_cases_of_all_clients() {

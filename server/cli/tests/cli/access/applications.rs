@@ -142,7 +142,7 @@ struct Tables {
     revisions: Vec<u64>,
 }
 
-/// Connection to a database that runs one transaction at a time. client/cases/projections.py has real ones.
+/// Connection to a database that runs one transaction at a time. jepsen/clients/cases/projections.py has real ones.
 struct Connection(Arc<Mutex<Tables>>, Option<(OwnedMutexGuard<Tables>, Tables)>);
 
 impl ReadModel for Connection {
