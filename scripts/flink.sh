@@ -4,12 +4,12 @@
 #
 #     scripts/flink.sh [client] [billing] [source]      without names, all three checks run
 #
-# Needs a JDK 17, Python 3 with pip, and target/release/anabranch or the path of another binary in $ANABRANCH.
+# Needs a JDK 17, Maven, Python 3, and target/release/anabranch or the path of another binary in $ANABRANCH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-if ! command -v javac >/dev/null; then
-    echo "javac is missing: install a JDK 17, such as Debian's openjdk-17-jdk-headless" >&2
+if ! { command -v javac && command -v mvn; } >/dev/null; then
+    echo "javac or mvn is missing: install a JDK 17 and Maven, such as Debian's openjdk-17-jdk-headless and maven" >&2
     exit 1
 fi
 

@@ -109,7 +109,7 @@ def faust_restores_its_windows(world):
 def connect_goes_on_after_a_restart(world):
     yield STAGE
     topic = world.log_topic("connected", world.eu)
-    java = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dlog4j2.level=INFO"]
+    java = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
     url = "http://127.0.0.1:21493"
     connector = {"connector.class": "FileStreamSource", "file": "lines.txt", "topic": topic}
 

@@ -1,6 +1,6 @@
 """The calls that MirrorMaker 2 of Kafka 3.9 makes to its target (docs/migrate/from-kafka-with-mirrormaker.md).
 
-No package that CI can install has MirrorMaker itself. Its worker is Kafka Connect, which `apps` runs.
+MirrorMaker itself does not run here. Its worker is Kafka Connect, which `apps` runs.
 """
 
 from contextlib import closing
