@@ -38,7 +38,7 @@ pub fn plant(names: &[String]) -> anyhow::Result<()> {
 pub fn plant(names: &[String]) -> anyhow::Result<()> {
     anyhow::ensure!(
         names.is_empty(),
-        "this program cannot plant {names:?}; build it with `--features planted-bugs`"
+        "this program cannot plant {names:?}; run it with `just sim`"
     );
     Ok(())
 }

@@ -311,7 +311,7 @@ fn bank(args: &Args) -> anyhow::Result<bool> {
     };
     anyhow::ensure!(
         cfg!(feature = "planted-bugs"),
-        "this program has no planted bugs; build it with `--features planted-bugs`"
+        "this program has no planted bugs; run it with `just sim`"
     );
     println!("| bug | seeds | found by | seed |\n|---|---|---|---|");
     for bug in names {
@@ -326,6 +326,9 @@ fn bank(args: &Args) -> anyhow::Result<bool> {
         campaign.progress = false;
         let tally = campaign.run()?;
         match tally.failures.first() {
+            Some(failure) if failure.is_inconclusive => {
+                anyhow::bail!("{bug}, seed {}: {}", failure.job.seed, failure.words);
+            }
             Some(failure) => {
                 let seeds = failure.job.seed - first + 1;
                 let laws = if failure.laws.is_empty() {

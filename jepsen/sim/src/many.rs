@@ -59,6 +59,8 @@ pub struct Failure {
     pub laws: Vec<String>,
     /// Smallest parts of the history that show the failure.
     pub excerpt: String,
+    /// True if the simulation itself failed, so that the run says nothing about the code under test.
+    pub is_inconclusive: bool,
 }
 
 /// Results of all runs.
@@ -70,6 +72,14 @@ pub struct Tally {
     pub failures: Vec<Failure>,
     /// Real time that the runs took.
     pub took: Duration,
+}
+
+/// Reason why a run has no outcome.
+enum NoOutcome {
+    /// The code under test has used up the processor time of the run.
+    Endless,
+    /// The run did not start or was broken off, with these last lines.
+    NotRun(String),
 }
 
 struct Queue {
@@ -133,12 +143,9 @@ impl Campaign {
 impl Shared {
     fn work(&self) -> anyhow::Result<()> {
         while let Some((job, twice)) = self.next() {
-            let (outcome, words) = self.child(&job)?;
-            let again = match (&outcome, twice) {
-                (Some(_), true) => self.child(&job)?.0,
-                _ => None,
-            };
-            self.count(&job, outcome, again, words);
+            let ended = self.child(&job)?;
+            let again = if twice && ended.is_ok() { self.child(&job)?.ok() } else { None };
+            self.count(&job, ended, again);
         }
         Ok(())
     }
@@ -167,9 +174,8 @@ impl Shared {
         Some((job, queue.made % TWICE_EVERY == 1 && !first_only))
     }
 
-    /// Makes one run in its own process. Also returns the last lines that the process printed, in case there
-    /// is no outcome.
-    fn child(&self, job: &Job) -> anyhow::Result<(Option<Outcome>, String)> {
+    /// Makes one run in its own process.
+    fn child(&self, job: &Job) -> anyhow::Result<Result<Outcome, NoOutcome>> {
         let mut command = still::this_program(job.seed)?;
         command.args(["--json", "--seed", &job.seed.to_string()]);
         command.args(["--seconds", &job.seconds.to_string()]);
@@ -182,32 +188,35 @@ impl Shared {
         let said = String::from_utf8_lossy(&child.stdout);
         let outcome = said.lines().last().and_then(|line| serde_json::from_str(line).ok());
         if still::went_round(child.status) {
-            return Ok((
-                None,
-                "the run does not end: some code loops without ever waiting".to_owned(),
-            ));
+            return Ok(Err(NoOutcome::Endless));
         }
         let error = String::from_utf8_lossy(&child.stderr);
         let last: Vec<&str> = error.lines().rev().take(3).collect();
         let words = last.into_iter().rev().collect::<Vec<_>>().join(" / ");
-        Ok((outcome, format!("{words} ({})", child.status)))
+        Ok(outcome.ok_or_else(|| NoOutcome::NotRun(format!("{words} ({})", child.status))))
     }
 
     /// Adds a run to the tally. `again` is the outcome of the second run with the same seed.
-    fn count(&self, job: &Job, outcome: Option<Outcome>, again: Option<Outcome>, words: String) {
+    fn count(&self, job: &Job, ended: Result<Outcome, NoOutcome>, again: Option<Outcome>) {
         let mut tally = self.tally.lock();
         let mut failure = None;
-        match &outcome {
-            Some(outcome) => {
+        match &ended {
+            Ok(outcome) => {
                 tally.coverage.add(outcome);
                 if let Some(first) = outcome.broken.first() {
                     let laws = outcome.broken.iter().map(|broken| broken.law.clone()).collect();
                     failure = Some((format!("{}: {}", first.law, first.words), laws));
                 }
             }
-            None => failure = Some((format!("the simulation itself failed: {words}"), Vec::new())),
+            Err(NoOutcome::Endless) => {
+                let words = "the run does not end: some code loops without ever waiting";
+                failure = Some((words.to_owned(), Vec::new()));
+            }
+            Err(NoOutcome::NotRun(words)) => {
+                failure = Some((format!("the simulation itself failed: {words}"), Vec::new()));
+            }
         }
-        if let (Some(one), Some(other)) = (&outcome, &again) {
+        if let (Ok(one), Some(other)) = (&ended, &again) {
             tally.coverage.twice += 1;
             if one != other {
                 let one = &one.fingerprint;
@@ -223,8 +232,9 @@ impl Shared {
                 Some(progress) => progress.suspend(|| eprintln!("{line}")),
                 None => eprintln!("{line}"),
             }
-            let excerpt = outcome.map(|outcome| outcome.excerpt).unwrap_or_default();
-            tally.failures.push(Failure { job: job.clone(), words, laws, excerpt });
+            let is_inconclusive = matches!(ended, Err(NoOutcome::NotRun(_)));
+            let excerpt = ended.map(|outcome| outcome.excerpt).unwrap_or_default();
+            tally.failures.push(Failure { job: job.clone(), words, laws, excerpt, is_inconclusive });
         }
         let Some(progress) = &self.progress else { return };
         let failures = tally.failures.len();

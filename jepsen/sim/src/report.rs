@@ -12,11 +12,7 @@ const EXCERPT_LINES: usize = 40;
 
 /// Returns the command that repeats a run.
 pub fn command(settings: &Settings, planted: &[String]) -> String {
-    let mut command = "cargo run --release -p anabranch-sim".to_owned();
-    if !planted.is_empty() {
-        command.push_str(" --features planted-bugs");
-    }
-    let _ = write!(command, " -- --seed {}", settings.seed);
+    let mut command = format!("just sim --seed {}", settings.seed);
     let _ = write!(command, " --seconds {}", settings.lasts.as_secs());
     for argument in settings.choice.arguments() {
         let _ = write!(command, " {argument}");
