@@ -61,7 +61,7 @@ impl Local {
 
 async fn ground(folder: &tempfile::TempDir) -> (Cluster, Local) {
     // First port to try. The cluster takes free ports, away from those of the server's other tests.
-    let port = 20_000;
+    let port = 24_000;
     let regions = REGIONS.map(|name| RegionName::new(name).unwrap()).into();
     let map = Map::of_regions(regions, None).unwrap();
     let plan = Ground {

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use anabranch_cli::demo::{DemoArgs, perform, report::Report};
 
-/// First port to try. Other tests use lower ones.
-const FIRST_PORT: u16 = 20_000;
+/// First port to try. The tests of `dev` have fixed ports below it.
+const FIRST_PORT: u16 = 23_000;
 
 fn args(seconds: u64) -> DemoArgs {
     DemoArgs {

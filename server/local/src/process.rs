@@ -2,7 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -21,6 +21,11 @@ pub fn command(binary: &Path) -> Command {
     // A closed terminal must leave no node behind.
     command.env("ANABRANCH_STOP_ON_HANGUP", "true");
     command
+}
+
+/// Returns the binary that a test runs: the optimised one that `ANABRANCH_TESTED` names, or else the one that cargo has `built`.
+pub fn tested(built: &str) -> PathBuf {
+    std::env::var_os("ANABRANCH_TESTED").map_or_else(|| built.into(), PathBuf::from)
 }
 
 /// Returns a [`command`] that appends its output to a log.

@@ -12,8 +12,7 @@ const PAGES: [&str; 4] = ["damaged-record", "node-hangs", "open-files", "region-
 
 /// Runs the binary, which must end within a minute.
 fn ends(args: &[&str]) -> Output {
-    let mut command = Command::new("timeout");
-    let output = command.args(["60", env!("CARGO_BIN_EXE_anabranch")]).args(args).output().unwrap();
+    let output = crate::tool("timeout").args(["60", "anabranch"]).args(args).output().unwrap();
     assert_ne!(output.status.code(), Some(124), "{args:?} does not end");
     output
 }
@@ -94,8 +93,6 @@ fn a_node_with_many_segments_starts_and_serves_though_it_may_open_few_files() {
 fn the_commands_of_the_pages_run_as_printed() {
     let (dir, region) = one_region();
     let config = dir.path().join("eu.toml");
-    let binary = Path::new(env!("CARGO_BIN_EXE_anabranch")).parent().unwrap();
-    let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
     for page in PAGES {
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/runbooks").join(page);
         let text_of = std::fs::read_to_string(page.with_extension("md")).unwrap();
@@ -105,8 +102,8 @@ fn the_commands_of_the_pages_run_as_printed() {
         let commands: Vec<_> = commands.collect();
         assert!(!commands.is_empty(), "{page:?}");
         for command in commands {
-            let mut shell = Command::new("sh");
-            shell.args(["-c", command]).current_dir(dir.path()).env("PATH", &path);
+            let mut shell = crate::tool("sh");
+            shell.args(["-c", command]).current_dir(dir.path());
             shell.env("ANABRANCH_ENDPOINT", &region.endpoint).env("ANABRANCH_CONFIG", &config);
             let output = shell.output().unwrap();
             assert!(output.status.success(), "{command}: {}", text(&output.stderr));

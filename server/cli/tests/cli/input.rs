@@ -209,8 +209,8 @@ os.write(keys, sys.stdin.buffer.read())
 subprocess.run(sys.argv[1:], stdin=terminal, stderr=terminal)
 os.write(terminal, b'\\nEND\\n')
 print(*iter(open(keys).readline, 'END\\n'))";
-    let mut python = Command::new("python3");
-    python.args(["-c", IN_TERMINAL, env!("CARGO_BIN_EXE_anabranch")]);
+    let mut python = crate::tool("python3");
+    python.args(["-c", IN_TERMINAL, "anabranch"]);
     feed(python.args(line.split(' ')).args(["--endpoint", endpoint]), answer)
 }
 

@@ -54,15 +54,24 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use anabranch_local::{Plan, ports, short_toml};
+use anabranch_local::{Plan, ports, process, short_toml};
 use anabranch_server::config::Config;
+
+pub fn binary() -> PathBuf {
+    process::tested(env!("CARGO_BIN_EXE_anabranch"))
+}
+
+/// Returns a command without the variables of the caller's environment. The binary is first on its `PATH`.
+pub fn tool(program: &str) -> Command {
+    let path = format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let mut command = process::command(program.as_ref());
+    command.env("PATH", path);
+    command
+}
 
 /// Returns a command with the binary, without the variables of the caller's environment.
 pub fn anabranch<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
-    // An optimised build makes these tests much faster.
-    let program = std::env::var_os("ANABRANCH_TESTED");
-    let program = program.unwrap_or_else(|| env!("CARGO_BIN_EXE_anabranch").into());
-    let mut command = anabranch_local::process::command(program.as_ref());
+    let mut command = process::command(&binary());
     command.args(args);
     command
 }

@@ -41,7 +41,7 @@ impl Dev {
             "{}for at in $(dirname $ANABRANCH_CONFIG)/*-1.toml; do anabranch regions list --config $at; done",
             self.exports
         );
-        let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+        let output = crate::tool("sh").args(["-c", &script]).output().unwrap();
         text(&output.stdout).matches(" direct").count()
     }
 

@@ -29,8 +29,6 @@ pub fn blocks(page: &str) -> Vec<String> {
 
 /// Runs the commands of one block. Returns their number.
 pub fn run_block(block: &str, exports: &str) -> usize {
-    let binary = Path::new(env!("CARGO_BIN_EXE_anabranch")).parent().unwrap();
-    let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
     // Files that the commands write must not stay in the repository.
     let folder = tempfile::tempdir().unwrap();
     let examples = root().canonicalize().unwrap().join("examples");
@@ -38,8 +36,8 @@ pub fn run_block(block: &str, exports: &str) -> usize {
     let mut commands = 0;
     for part in block.split("$ anabranch ").skip(1) {
         let (command, shown) = part.split_once('\n').unwrap();
-        let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("{exports}\nanabranch {command}")]).env("PATH", &path);
+        let mut shell = crate::tool("sh");
+        shell.args(["-c", &format!("{exports}\nanabranch {command}")]);
         let output = shell.current_dir(folder.path()).output().unwrap();
         let succeeds = !shown.starts_with("error: ");
         assert_eq!(output.status.success(), succeeds, "{command}: {}", text(&output.stderr));

@@ -82,9 +82,8 @@ impl Region {
 
     /// Starts the node as a process with a limit on open files and connections.
     pub fn start_with_files(&mut self, files: u32) {
-        let limited =
-            format!("ulimit -n {files} && exec {} \"$@\"", env!("CARGO_BIN_EXE_anabranch"));
-        let mut shell = Command::new("sh");
+        let limited = format!("ulimit -n {files} && exec anabranch \"$@\"");
+        let mut shell = crate::tool("sh");
         shell.args(["-c", &limited, "sh"]);
         self.start_by(shell);
     }

@@ -83,14 +83,20 @@ fn sighup_stops_only_a_node_that_another_program_has_started() {
     let dir = tempdir().unwrap();
     certificates(dir.path(), "eu");
     let mut node = Region::new(dir.path(), "eu", &[]);
-    let mut command = anabranch::<&str>([]);
+    // Under `nohup`, every process would inherit that it ignores the signal.
+    let in_terminal = || {
+        let mut command = crate::tool("env");
+        command.args(["--default-signal=HUP", "anabranch"]);
+        command
+    };
+    let mut command = in_terminal();
     command.env_remove("ANABRANCH_STOP_ON_HANGUP");
     node.start_by(command);
     node.signal(Signal::HUP);
     await_appends(&node);
     assert_eq!(node.stop(), Some(0));
 
-    node.start();
+    node.start_by(in_terminal());
     node.signal(Signal::HUP);
     eventually("it has ended", || try_at(&node, "status").is_err());
 }
