@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Rolls nine real nodes from the last release to a new binary, back, and forth again, under load. Then finalizes.
+"""Rolls nine real nodes from the last release to a new binary, back, and forth again, under load.
+Then finalizes, if that release has an older format.
 
 Usage: upgrade-test.py NEW_BINARY
 
@@ -22,14 +23,15 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "jepsen/clients"))
 from regions import Regions, eventually
 
-LAST_RELEASE = "0cb36f22"
+LAST_RELEASE = "3296180a"
 REGIONS = ["eu", "us", "asia"]
 IDS = [1, 2, 3]
 NODES = [(region, number) for number in IDS for region in REGIONS]
 PORT = int(os.environ.get("UPGRADE_PORT", "21000"))
 PATIENCE_SECONDS = 180
 FRACTION = {"category": "shop", "version": 1, "fields": {"price": "pn-counter"}, "on": {"Sold": ["price += 4.99"]}}
-# A command that needs the new format, and a read of what it writes.
+# The newest format, a command that needs it, and a read of what that writes.
+NEW_FORMAT = 4
 NEW_FEATURE = "kafka create ledger --min-regions 2"
 READ_FEATURE = "read --stream $kafka.topic-ledger"
 
@@ -141,14 +143,25 @@ class Drill(Regions):
         self.await_writes()
         self.succeeds([first], "aggregate define shop.json")
         self.roll(NODES[:-1], self.new)
-        self.refuses(first, "upgrade finalize", "node 3 of asia is too old")
+        has_old_format = json.loads(self.ask([first], "status --json").stdout)["format"] < NEW_FORMAT
+        if has_old_format:
+            self.refuses(first, "upgrade finalize", "node 3 of asia is too old")
         self.succeeds([first], "groups create billing --category shop")
         self.succeeds([first], "delete probe-1")
         self.roll(NODES[-1:], self.new)
-        self.refuses(first, NEW_FEATURE, "anabranch upgrade finalize")
+        if has_old_format:
+            self.refuses(first, NEW_FEATURE, "anabranch upgrade finalize")
         self.roll(NODES, self.old)
         self.roll(NODES, self.new)
         assert not any("cannot read the checkpoint" in log.read_text() for log in Path().glob("*.log"))
+        if has_old_format:
+            self.finalize()
+            self.go_back_too_late()
+        else:
+            print(f"nothing to finalize: the last release already has format {NEW_FORMAT}")
+
+    def finalize(self) -> None:
+        first = NODES[0]
         self.stop(("eu", 3))
         self.refuses(first, "upgrade finalise", "node 3 of eu has not reported")
         shutil.copytree("eu-3", "before")
@@ -204,7 +217,6 @@ class Drill(Regions):
             loads = pool.map(self.load, REGIONS)
             try:
                 self.upgrade()
-                self.go_back_too_late()
             finally:
                 self.quiet.set()
             list(loads)
