@@ -4,7 +4,7 @@
 #     scripts/compatibility.sh                   checks
 #     scripts/compatibility.sh record VERSION    records this checkout as a release
 #
-# Needs Python 3 with pip, Node.js with npm, and the results of `cargo build --release`, or another binary in $ANABRANCH
+# Needs Python 3 with pip, Node.js with npm, and the results of `cargo checked`, or another binary in $ANABRANCH
 # with cargo's folder `deps` beside it. The nodes use the ports from $PORT (25100) to 300 above it.
 set -euo pipefail
 shopt -s nullglob
@@ -15,7 +15,7 @@ top=$PWD
 tools=$top/scripts/compatibility
 releases=$top/server/recorded/releases
 port=${PORT:-25100}
-ANABRANCH=$(realpath -e "${ANABRANCH:-target/release/anabranch}")
+ANABRANCH=$(realpath -e "${ANABRANCH:-target/checked/anabranch}")
 export ANABRANCH PYTHONDONTWRITEBYTECODE=1
 work=$(mktemp -d)
 stop_nodes() {
@@ -54,7 +54,7 @@ record_clients() {
     python "$tools/python_api.py" record client/python/src "$release/python"
     code python client/python/README.md >"$release/readme.py"
     mkdir "$release/typescript"
-    for file in index client errors types classes conflicts testing; do
+    for file in index client errors types classes conflicts testing database middleware projection states timers typed; do
         # Classes with private members are never compatible with each other.
         grep -Pv '^ *(/?\*|private (?!constructor)|#private)' "client/typescript/dist/$file.d.ts" >"$release/typescript/$file.d.ts"
     done

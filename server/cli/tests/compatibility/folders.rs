@@ -8,10 +8,11 @@ use anabranch_core::Cursor;
 use anabranch_server::hex::{from_hex, to_hex};
 use serde_json::{Deserializer, Value};
 
-use crate::site::{REGIONS, Site, eventually};
+use crate::site::{Site, eventually};
+use crate::webhooks;
 
 /// Questions whose answers depend only on the stored data.
-pub const QUESTIONS: [&str; 18] = [
+pub const QUESTIONS: [&str; 20] = [
     "read --all --json",
     "read --all --order global --json --endpoint $US",
     "read --stream cart-1 --conflicts --json",
@@ -30,6 +31,8 @@ pub const QUESTIONS: [&str; 18] = [
     "read --tag student:ada --json",
     "read --stream patient-1 --json",
     "residency list",
+    "timers list hook-1",
+    "read --stream hook-1 --json",
 ];
 const ARCHIVE: &str = "folders.tar.gz";
 
@@ -43,7 +46,8 @@ pub fn pack(site: &mut Site, archive: &Path, more: &[&str]) {
     fs::write(site.path("answers"), serde_json::to_vec(&answers).unwrap()).unwrap();
     site.end("us", "KILL");
     site.end("eu", "TERM");
-    let args = ["-czf", archive.to_str().unwrap(), "eu", "us", "settings", "answers"];
+    let args =
+        ["-czf", archive.to_str().unwrap(), "eu", "us", "settings", "answers", webhooks::IDS];
     site.tool("tar", &[&args, more].concat());
 }
 
@@ -60,6 +64,14 @@ pub fn unpack_file(archive: &Path) -> Site {
     let access = if settings.contains("access") { "" } else { "access.enabled = false" };
     site.configure(&(settings + access));
     site
+}
+
+/// Unpacks the folders of each release that has recorded this file beside them.
+pub fn each_with(file: &str) -> Vec<Site> {
+    let sites = crate::releases().into_iter().map(|release| unpack(&release));
+    let sites: Vec<_> = sites.filter(|site| site.path(file).exists()).collect();
+    assert!(!sites.is_empty(), "no release has {file}");
+    sites
 }
 
 /// Returns the JSON documents of an output, or else its lines.
@@ -105,7 +117,7 @@ pub fn compare(site: &Site, release: &Path) {
 fn the_folders_of_each_release_give_the_same_answers_and_take_appends() {
     for release in crate::releases() {
         let mut site = unpack(&release);
-        REGIONS.into_iter().for_each(|name| site.start(name));
+        site.start_all();
         compare(&site, &release);
         site.done("append user-1 Renamed --regions 2 --within 50");
         site.done("verify --wait 50 --endpoint $EU,$US");
@@ -115,7 +127,7 @@ fn the_folders_of_each_release_give_the_same_answers_and_take_appends() {
 #[test]
 fn an_import_of_the_first_release_is_exported_with_its_own_time() {
     let mut site = unpack(&crate::release("0.1.0"));
-    REGIONS.into_iter().for_each(|name| site.start(name));
+    site.start_all();
     site.done("append lap-1 Timed --meta time=9 --meta region=us");
     let early = parts(&site.done("export - --to 1971-01-01"));
     let [old] = &early[..] else { panic!("{early:?}") };
@@ -128,7 +140,7 @@ fn an_import_of_the_first_release_is_exported_with_its_own_time() {
 fn a_line_that_any_release_has_imported_may_move() {
     for version in ["0.1.0", "0.2.0"] {
         let mut site = unpack(&crate::release(version));
-        REGIONS.into_iter().for_each(|name| site.start(name));
+        site.start_all();
         let old = r#"{"region":"eu","time":7,"stream":"old-1","type":"Imported","data":1}"#;
         let text = format!("{}\n{old}", old.replace("Imported", "Inserted"));
         std::fs::write(site.path("moved.ndjson"), text).unwrap();

@@ -6,9 +6,11 @@ mod inherited;
 mod site;
 mod surface;
 mod tiers;
+mod timers;
+mod webhooks;
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
 use anabranch_local::ports;
@@ -67,6 +69,7 @@ fn record() {
     let [Ok(version), Ok(binary)] = ["ANABRANCH_RELEASE", "ANABRANCH"].map(env::var) else {
         return;
     };
+    let began = Instant::now();
     let folder = release(&version);
     let mut site = Site::of_release(binary.into());
     surface::flags(&site).save(&folder.join("flags.txt"));
@@ -79,6 +82,11 @@ fn record() {
     };
     facts.0.extend((0..3).map(look).reduce(|all, one| Facts(&all.0 & &one.0)).unwrap().0);
     facts.save(&folder.join("outputs.txt"));
+    webhooks::record(&site);
     folders::record(&mut site, &folder);
     tiers::record(site, &folder);
+    assert!(
+        began.elapsed() < Duration::from_secs(300),
+        "the timer `overdue` has fired; record again"
+    );
 }

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use anabranch_local::Process;
 use anabranch_local::wait::retry;
+use anabranch_local::{Process, process};
 use tempfile::TempDir;
 
 use crate::ports::free_address;
 
-pub const REGIONS: [&str; 2] = ["eu", "us"];
+const REGIONS: [&str; 2] = ["eu", "us"];
 
 pub struct Site {
     /// Binary of the release that is being recorded.
@@ -67,12 +67,14 @@ impl Site {
         }
     }
 
-    fn command(&self, line: &str) -> Command {
-        let today = env!("CARGO_BIN_EXE_anabranch").as_ref();
+    /// Returns the command of a line, as [`Self::run`] reads it.
+    pub fn command(&self, line: &str) -> Command {
+        let today = process::tested(env!("CARGO_BIN_EXE_anabranch"));
         let [eu, us] = REGIONS.map(|name| format!("http://{}", self.addresses[name][0]));
         let line =
             line.replace("$EU", &eu).replace("$US", &us).replace("$PAD", &"7".repeat(70_000));
-        let mut command = Command::new(self.release.as_deref().unwrap_or(today));
+        let line = line.replace("$FULL", &"7".repeat(16_200));
+        let mut command = Command::new(self.release.as_deref().unwrap_or(&today));
         command.args(line.split_whitespace().map(|word| word.replace('~', " ")));
         command.current_dir(&self.dir).env_clear().env("ANABRANCH_ENDPOINT", eu);
         command
@@ -102,6 +104,10 @@ impl Site {
         let process = command.stderr(File::create(&log).unwrap()).spawn().unwrap();
         assert!(self.running.insert(name.to_owned(), Process(process)).is_none());
         self.logged(name, "healthy");
+    }
+
+    pub fn start_all(&mut self) {
+        REGIONS.into_iter().for_each(|name| self.start(name));
     }
 
     /// Waits for words in a node's log.

@@ -163,6 +163,7 @@ pub fn fill(site: &mut Site) -> Facts {
     fs::write(site.path("settings"), settings).unwrap();
     let history = r#"{"region":"eu","time":7,"stream":"old-1","type":"Imported","data":1}"#;
     fs::write(site.path("history.ndjson"), history).unwrap();
+    fs::write(site.path("hooks.ndjson"), include_str!("hooks.ndjson")).unwrap();
     let mut facts = Facts::default();
     for line in include_str!("fill.txt").lines() {
         match line.split_once(' ').unwrap() {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::folders::{compare, pack, unpack_file};
-use crate::site::{REGIONS, Site, eventually};
+use crate::site::{Site, eventually};
 
 const ARCHIVE: &str = "tiers.tar.gz";
 
@@ -15,7 +15,7 @@ fn start(site: &mut Site) {
         let text = fs::read_to_string(&file).unwrap();
         fs::write(file, format!("{text}\nlog.compact-every = '300ms'\n{setting}\n")).unwrap();
     }
-    REGIONS.into_iter().for_each(|name| site.start(name));
+    site.start_all();
 }
 
 fn check_tiers(site: &Site) -> Result<(), String> {
@@ -63,6 +63,14 @@ fn snapshots_archives_cursors_and_sessions_of_each_release_stay_valid() {
         site.done("append user-1 Renamed --regions 2 --within 50 --session held.session");
         site.done("verify --wait 50 --endpoint $EU,$US");
     }
+}
+
+#[test]
+fn the_folders_of_format_4_have_parts_on_disk_and_in_the_archive() {
+    let site = unpack_file(&crate::release("0.4.0").join(ARCHIVE));
+    assert_eq!(fs::read(site.path("eu/shard-0/snapshot/current")).unwrap()[0], 2);
+    let mut lives = fs::read_dir(site.path("archive/us")).unwrap().flatten();
+    assert!(lives.any(|life| life.path().join("shard-0/0").is_dir()));
 }
 
 #[test]
