@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use crate::region::{eventually, one_region, two_regions_down};
 use crate::{done, text};

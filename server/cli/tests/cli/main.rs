@@ -63,7 +63,8 @@ pub fn binary() -> PathBuf {
 
 /// Returns a command without the variables of the caller's environment. The binary is first on its `PATH`.
 pub fn tool(program: &str) -> Command {
-    let path = format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let path =
+        format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut command = process::command(program.as_ref());
     command.env("PATH", path);
     command

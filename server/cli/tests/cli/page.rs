@@ -1,7 +1,6 @@
 //! Tests of pages in the documentation that show commands with their output.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use crate::text;
 
