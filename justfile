@@ -1,5 +1,7 @@
 # The project's commands. `just` itself: `pip install rust-just`.
 
+set positional-arguments
+
 # Lists the commands.
 default:
     @just --list --unsorted
@@ -11,15 +13,17 @@ verify: fmt-check clippy lint deny doc test
 fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+    cargo clippy --workspace --test '*' --fix --allow-dirty --allow-staged
     cargo fmt --all
 
 # Checks the formatting.
 fmt-check:
     cargo fmt --all --check
 
-# Runs the lints. Any warning is an error.
+# Runs the lints, also on the slow test programs. Any warning is an error.
 clippy:
     cargo clippy --workspace --all-targets -- -D warnings
+    cargo clippy --workspace --test '*' -- -D warnings
 
 # Runs the linters and type checkers of Python, shell, JavaScript and TypeScript, and checks the manual's links.
 lint:
@@ -35,45 +39,55 @@ doc:
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items
 
 # Runs all tests.
-test:
-    cargo test --workspace
+test: test-quick test-slow
+
+# Runs the README's test command, with a time limit.
+test-quick:
+    CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER=$PWD/scripts/test-runner.sh cargo test --workspace
+
+# Runs the tests of whole clusters on the checked build: all, or those with a word in their names, as in `just test-slow webhook`.
+test-slow *args:
+    scripts/slow-tests.sh "$@"
+
+# Builds the optimised programs that all checks share, in target/checked.
+checked:
+    cargo checked
+
+[private]
+examples:
+    cargo build --workspace --examples
 
 # Writes docs/reference/command-line.md and docs/reference/grpc-api.md.
 references:
-    ANABRANCH_RECORD=1 cargo test --workspace --lib commands::reference
+    ANABRANCH_RECORD=1 cargo test -p anabranch-cli --lib commands::reference
 
 # Lists functions and files that grew past 70 and 600 lines since `base`.
 tidy base="main":
     scripts/tidy.py {{base}}
 
 # Runs three regions of three nodes on this machine: cut, killed, healed, compared.
-demo *args:
-    cargo run --release -- demo {{args}}
+demo *args: checked
+    target/checked/anabranch demo "$@"
 
 # Injects faults into real processes and checks the promises: `just harness --minutes 5 --seed 1`.
-harness *args:
-    cargo run --release -p anabranch-harness -- {{args}}
+harness *args: checked
+    target/checked/anabranch-harness "$@"
 
 # Simulates whole clusters under faults: `just sim --seed 7`, `just sim --seeds 1..200`.
-sim *args:
-    cargo run --release -p anabranch-sim -- {{args}}
+sim *args: checked
+    target/checked/anabranch-sim "$@"
 
 # Gives altered bytes to every decoder: one round, or `just fuzz --minutes 120`.
-fuzz *args:
-    cargo run --release -p anabranch-fuzz -- {{args}}
+fuzz *args: checked
+    target/checked/anabranch-fuzz "$@"
 
 # Puts every known bug back, one after the other. The simulation must find each of them.
-bugs:
-    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --jobs 1
-    cargo test --release -p anabranch-core --features planted-bugs --lib --test model planted
-    cargo test --release -p anabranch-log --features planted-bugs --lib planted
-    cargo test --release -p anabranch-sim --features planted-bugs --test upgrades --test disasters
+bugs: (sim "--bugs" "--jobs" "1") (test-slow "planted")
+    cargo test --profile checked -p anabranch-core -p anabranch-log --features planted-bugs --lib planted
 
 # Runs the planted bugs and the full sweep, in which every permitted pair of features and faults must meet. Takes hours.
-soak: bugs
-    cargo run --release -p anabranch-sim -- --corpus --seeds 0..1000 --seconds 24 --coverage
-    cargo build --release
-    scripts/kurrentdb.sh
+soak from="0" to="1000": bugs
+    target/checked/anabranch-sim --corpus --seeds {{from}}..{{to}} --seconds 24 --coverage
 
 # Runs the criterion benches of core and log, and writes the load generator's matrix into benches/suite.md.
 bench:
@@ -86,17 +100,19 @@ compare:
     cargo run --release -p anabranch-bench -- compare --out benches/compare.md
 
 # Installs the Python and TypeScript packages, and tests them against nodes of their own.
-clients:
+clients: checked examples
     scripts/clients.sh
 
+# Runs a shop and a bank on each client while regions fail: `just drill --seed 7`.
+drill *args: checked examples
+    scripts/drill.sh "$@"
+
 # Rolls nine real nodes from the last release to this one and back, under load.
-upgrade-test:
-    cargo build --release -p anabranch-cli
-    python3 scripts/upgrade-test.py target/release/anabranch
+upgrade-test: checked
+    python3 scripts/upgrade-test.py target/checked/anabranch
 
 # Compares the protos and the clients with those of each release.
-compat *args:
-    cargo build --release
+compat *args: checked
     scripts/compatibility.sh {{args}}
 
 # Makes the packages of a release in target/packages: all, or some of `server python npm rust`.
@@ -108,11 +124,11 @@ install-test *parts:
     scripts/install-test.sh {{parts}}
 
 # Runs the Compose demo with the binary of this machine, and its drill. Installs Docker for that time.
-compose-drill:
+compose-drill: checked
     scripts/compose-drill.sh
 
 # Renders the Helm chart and checks it.
-helm:
+helm: checked
     scripts/helm.sh
 
 # Checks the alerts with their tests, and the dashboards.
@@ -120,9 +136,9 @@ alerts:
     scripts/alerts.sh
 
 # Breaks a region, and checks that the commands of the runbooks answer as their pages say.
-runbooks:
+runbooks: checked
     scripts/runbooks.py
 
-# Runs everything that CI runs.
-ci:
-    .ci/run
+# Runs what CI runs for each change, or with `--full` what it runs each night.
+ci *args:
+    .ci/run "$@"

@@ -3,14 +3,14 @@
 # (jepsen/clients/cases/README.md). Also runs the code of the manual, in all three languages. The nodes use the ports 21100 to
 # 21191 and 26100 to 26399, and free ones from 10000 to 15999.
 #
-# Needs Python 3.11 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH,
-# with the examples beside it (`cargo build --release --workspace --bins --examples`). If PostgreSQL is not in
+# Needs Python 3.11 with pip, Node.js with npm, and target/checked/anabranch or the path of another binary in $ANABRANCH,
+# and the Rust examples (`cargo build --workspace --examples`). If PostgreSQL is not in
 # $POSTGRES or in its usual place, Debian's packages are unpacked into the temporary folder.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
-export ANABRANCH
+ANABRANCH=$(realpath "${ANABRANCH:-target/checked/anabranch}")
+export ANABRANCH ANABRANCH_EXAMPLES=$PWD/target/debug/examples
 manual=$PWD/scripts/manual.py
 guides=$PWD/docs/develop
 work=$(mktemp -d)
@@ -109,5 +109,5 @@ tail -n +1 rust.log python.log typescript.log
 # Each of these runs nine nodes, so they take turns.
 "$manual" python python/venv/bin/python || failed=1
 "$manual" ts typescript "${tsc[@]}" || failed=1
-"$manual" rust "$(dirname "$ANABRANCH")/examples" || failed=1
+"$manual" rust "$ANABRANCH_EXAMPLES" || failed=1
 exit $failed

@@ -2,14 +2,14 @@
 # Starts the Compose demo with the binary of this machine, and runs deploy/drill on it. Asks every query of the
 # dashboards. Stops the demo under load, ten times or as often as $STOPS says. Then removes everything.
 #
-# Needs root, and target/release/anabranch (`cargo build --release`) or another one in $ANABRANCH. No image
+# Needs root, and target/checked/anabranch (`cargo checked`) or another one in $ANABRANCH. No image
 # is pulled: Prometheus comes from Debian's package, and Grafana is left out. The Docker daemon runs in a
 # network namespace of its own, so this machine's firewall and ports stay as they are.
 # shellcheck disable=SC2086 # lists of words
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-binary=${ANABRANCH:-target/release/anabranch}
+binary=${ANABRANCH:-target/checked/anabranch}
 packages=(ca-certificates curl docker.io docker-compose iproute2 iptables kcat prometheus)
 run=$(mktemp -d)
 log=$run/log
@@ -71,7 +71,7 @@ finish() {
 trap finish EXIT
 
 [ -x "$binary" ] || {
-    echo "error: there is no binary at $binary; build it: cargo build --release" >&2
+    echo "error: there is no binary at $binary; build it: cargo checked" >&2
     exit 1
 }
 # Users build in a container, which is not possible without a registry. Cargo lists the files that a build reads.

@@ -3,7 +3,7 @@
 # Also checks the HTTP API: in Chromium, with curl, and with schemathesis. For a longer search, set
 # EXAMPLES=200 PHASES=examples,coverage,fuzzing. Then runs examples/box-office, on the ports 26099 to 26399.
 #
-# Needs node, npm, Python 3 with pip, and target/release/anabranch or the path of another binary in
+# Needs node, npm, Python 3 with pip, and target/checked/anabranch or the path of another binary in
 # $ANABRANCH. Installs Chromium and curl if they are missing, and removes Chromium again. With a folder in $PICTURES, it leaves
 # screenshots there.
 set -euo pipefail
@@ -32,6 +32,6 @@ fi
 npm install --silent --no-fund --no-audit --prefix "$work" playwright-core@1.66 >"$work/npm" 2>&1 ||
     { cat "$work/npm" >&2; exit 1; }
 wait "$pip"
-export NODE_PATH="$work/node_modules" ANABRANCH="${ANABRANCH:-target/release/anabranch}"
+export NODE_PATH="$work/node_modules" ANABRANCH="${ANABRANCH:-target/checked/anabranch}"
 node scripts/console.cjs "$work"
 PATH="$work/venv/bin:$PATH" PYTHONDONTWRITEBYTECODE=1 node examples/box-office/check/buyers.cjs "$work"

@@ -4,15 +4,15 @@
 #
 #   scripts/drill.sh [--seed N] [--apps NAME…] [--faults NAME…] [--port FIRST] [--timed]
 #
-# Needs Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH,
-# with the examples beside it (`cargo build --release --workspace --bins --examples`).
+# Needs Python 3 with pip, Node.js with npm, and target/checked/anabranch or the path of another binary in $ANABRANCH,
+# and the Rust examples (`cargo build --workspace --examples`).
 # With a folder in $DRILL_FOLDER, the clients are installed there only once, and the logs of each run stay there.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 root=$PWD
-ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
-export ANABRANCH
+ANABRANCH=$(realpath "${ANABRANCH:-target/checked/anabranch}")
+export ANABRANCH ANABRANCH_EXAMPLES=$PWD/target/debug/examples
 work=${DRILL_FOLDER:-$(mktemp -d)}
 [ -n "${DRILL_FOLDER:-}" ] || trap 'rm -rf "$work"' EXIT
 mkdir -p "$work"

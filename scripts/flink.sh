@@ -4,7 +4,7 @@
 #
 #     scripts/flink.sh [client] [billing] [source]      without names, all three checks run
 #
-# Needs a JDK 17, Maven, Python 3, and target/release/anabranch or the path of another binary in $ANABRANCH.
+# Needs a JDK 17, Maven, Python 3, and target/checked/anabranch or the path of another binary in $ANABRANCH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -14,7 +14,7 @@ if ! { command -v javac && command -v mvn; } >/dev/null; then
 fi
 
 example=$PWD/examples/flink
-ANABRANCH=$(realpath -e "${ANABRANCH:-target/release/anabranch}")
+ANABRANCH=$(realpath -e "${ANABRANCH:-target/checked/anabranch}")
 export ANABRANCH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

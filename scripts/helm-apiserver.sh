@@ -3,7 +3,7 @@
 # as docs/deploy/kubernetes.md says. Controllers make the pods and claims, but there is no kubelet to run them. Not part of CI.
 #
 # Needs openssl, and micromamba to install the other programs. With `--installed`, it takes them from $PATH.
-# The binary is target/release/anabranch, or $ANABRANCH. The servers listen on loopback, and no other kubeconfig is read.
+# The binary is target/checked/anabranch, or $ANABRANCH. The servers listen on loopback, and no other kubeconfig is read.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -87,7 +87,7 @@ upgrade
 kubectl get configmap eu-config -o yaml | grep compact-every
 helm rollback eu 1
 init() {
-    "${ANABRANCH:-target/release/anabranch}" init scripts/helm-plan.toml --kubernetes "$1" --out "$run/$2"
+    "${ANABRANCH:-target/checked/anabranch}" init scripts/helm-plan.toml --kubernetes "$1" --out "$run/$2"
 }
 init events site
 upgrade -f "$run/site/eu/values.json" -f scripts/helm-values.yaml

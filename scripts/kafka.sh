@@ -4,15 +4,17 @@
 #
 #   scripts/kafka.sh          runs all checks
 #   scripts/kafka.sh WORD…    runs the checks that have one of these words in their names
-#   scripts/kafka.sh cost     measures the processor time of a node for each event
+#   scripts/kafka.sh cost     measures the processor time of a node for each event, with target/release/anabranch
 #
-# Needs Debian 12, Python 3 with pip, Node.js with npm, Java 17, Maven, and target/release/anabranch or another binary in
+# Needs Debian 12, Python 3 with pip, Node.js with npm, Java 17, Maven, and target/checked/anabranch or another binary in
 # $ANABRANCH. With ANABRANCH_LOG_LEVEL=debug, a node says why it closes a connection.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 root=$PWD
-ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
+# A measurement needs the build without checks.
+[ "${1:-}" != cost ] || : "${ANABRANCH:=target/release/anabranch}"
+ANABRANCH=$(realpath "${ANABRANCH:-target/checked/anabranch}")
 export ANABRANCH PYTHONDONTWRITEBYTECODE=1
 work=$(mktemp -d)
 trap 'wait; rm -rf "$work"' EXIT

@@ -3,12 +3,12 @@
 # with TLS and a password (docs/migrate/kurrentdb.md). The nodes use the ports 21200 to 21227.
 # `--without-rust` saves the five CPU minutes that its client takes to build.
 #
-# Needs Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH.
+# Needs Python 3 with pip, Node.js with npm, and target/checked/anabranch or the path of another binary in $ANABRANCH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 checks=$PWD/jepsen/clients/kurrentdb
-ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
+ANABRANCH=$(realpath "${ANABRANCH:-target/checked/anabranch}")
 export ANABRANCH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -2,12 +2,12 @@
 # Runs every protocol through a real nginx, and moves nodes to other addresses (docs/deploy/load-balancers-and-nat.md). Uses the ports 21800
 # to 21899.
 #
-# Needs Debian 12, openssl, Python 3 with pip, and target/release/anabranch or the path of another binary in $ANABRANCH.
+# Needs Debian 12, openssl, Python 3 with pip, and target/checked/anabranch or the path of another binary in $ANABRANCH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 root=$PWD
-ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
+ANABRANCH=$(realpath "${ANABRANCH:-target/checked/anabranch}")
 export ANABRANCH PYTHONDONTWRITEBYTECODE=1 GRPC_VERBOSITY=NONE no_proxy=localhost,127.0.0.1,${no_proxy:-}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

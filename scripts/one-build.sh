@@ -1,16 +1,12 @@
 #!/usr/bin/env bash
-# Fails if the tests would compile a dependency of `cargo run` again, with other features.
+# Fails if a documented command, or a test of one crate, needs more than the debug build and the checked build.
+# Benchmarks and packages have builds of their own. Clippy and rustdoc compile no code. Needs Python 3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-packages() {
-    cargo tree --locked --prefix none --format '{p} {f}' "$@" | sed 's/ (\*)$//' | sort -u
-}
-
-run=$(packages --edges normal,build)
-tests=$(packages --edges normal,build,dev --workspace)
-if grep -vxFf <(echo "$tests") <<<"$run"; then
-    echo "FAILED: the tests give these packages more features. Add those to server/features/Cargo.toml."
-    exit 1
-fi
-echo "ok: the tests reuse all $(grep -c . <<<"$run") packages of cargo run"
+{
+    grep -ohP '(CARGO_\w+=\S+ )*cargo (build|run|test|checked)\b.*?(?= -- | &&| *[`#;{]|$)' \
+        README.md CONTRIBUTING.md justfile docs/contribute/*.md |
+        grep -vE 'anabranch-bench|--profile dist' | sed 's/cargo run/cargo build/'
+    cargo tree --workspace --depth 0 --prefix none | awk '/^anabranch/ { print "cargo test -p " $1 }'
+} | sort -u | python3 scripts/unit_graphs.py

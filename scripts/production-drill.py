@@ -4,7 +4,7 @@ loses a disk, a quorum, a region and everything, and follows the runbooks. Fails
 their promise.
 
 Hosts are loopback addresses with a folder each, and buckets are folders. ssh, systemd and the commands that need root
-are stand-ins. Needs target/release/anabranch, or another one in $ANABRANCH.
+are stand-ins. Needs target/checked/anabranch, or another one in $ANABRANCH.
 """
 
 import base64

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Breaks a region of three nodes, runs the commands of the runbooks, and checks that they answer as the pages say.
 
-Needs target/release/anabranch (`cargo build --release`), or another one in $ANABRANCH. Takes about a minute.
+Needs target/checked/anabranch (`cargo checked`), or another one in $ANABRANCH. Takes about a minute.
 Runs in namespaces of its own: there it can fill a small disk, and commands of the pages find no other process.
 """
 
@@ -27,7 +27,7 @@ NODES = (1, 2, 3)
 
 def main() -> None:
     if not BINARY.exists():
-        sys.exit(f"error: there is no binary at {BINARY}; build it: cargo build --release")
+        sys.exit(f"error: there is no binary at {BINARY}; build it: cargo checked")
     if os.getpid() != 1:
         own = ["--map-root-user"] * (os.geteuid() != 0) + ["--pid", "--kill-child", "--mount-proc"]
         os.execvp("unshare", ["unshare", *own, sys.executable, __file__])

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests scheduled backups and the archive against SeaweedFS, also while it is absent, hangs or is slow.
 
-Needs target/release/anabranch, or another one in $ANABRANCH. Installs SeaweedFS under target/tools with micromamba.
+Needs target/checked/anabranch, or another one in $ANABRANCH. Installs SeaweedFS under target/tools with micromamba.
 With `--bench`, it runs `anabranch-bench growth archive` against that server instead, and passes further arguments on.
 Everything listens on loopback, and no credentials of the environment are used.
 """

@@ -8,7 +8,7 @@ import time
 import tomllib
 from pathlib import Path
 
-BINARY = os.environ.get("ANABRANCH", str(Path(__file__).resolve().parents[2] / "target/release/anabranch"))
+BINARY = os.environ.get("ANABRANCH", str(Path(__file__).resolve().parents[2] / "target/checked/anabranch"))
 # Longest wait for a quick result on a busy machine, in seconds.
 SOON = 90
 # With this variable, all nodes move their history into an archive as early as they can.

@@ -17,7 +17,7 @@ HERE = Path(__file__).parent
 PROGRAMS = {
     "python": [sys.executable, HERE / "region_steps.py"],
     "typescript": ["node", "region_steps.mjs"],
-    "rust": [Path(os.environ["ANABRANCH"]).parent / "examples/region_steps"],
+    "rust": [Path(os.environ["ANABRANCH_EXAMPLES"], "region_steps")],
 }
 DCB_SCRIPTS = {"python": ["dcb.py", "dcb_recorder.py"], "typescript": ["dcb.mjs"], "rust": []}
 

@@ -13,7 +13,7 @@ from subprocess import call, check_output
 from tempfile import TemporaryDirectory
 from threading import Thread
 
-from cluster import BINARY, SOON, Pipe, eventually, running
+from cluster import SOON, Pipe, eventually, running
 
 # Each event has its own account, so a balance is the number of times that the event was applied.
 ACCOUNTS = [f"account-{nth:02}" for nth in range(60)]
@@ -54,7 +54,7 @@ class Postgres:
     """The Rust example. `folder` has the socket of the database."""
 
     def __init__(self, endpoint, folder):
-        self.example = [Path(BINARY).parent / "examples/projection", endpoint]
+        self.example = [Path(os.environ["ANABRANCH_EXAMPLES"], "projection"), endpoint]
         self.folder = folder
 
     def run(self, host=None):

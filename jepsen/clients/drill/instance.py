@@ -14,13 +14,13 @@ from pathlib import Path
 from threading import Event, Lock, Thread
 from typing import Any
 
-from world import BINARY, World
+from world import World
 
 APPS = Path(__file__).parent / "apps"
 COMMANDS = {
     "python": [sys.executable, APPS / "on_python.py"],
     "typescript": ["node", "../on_typescript.mjs"],
-    "rust": [Path(BINARY).parent / "examples/drill"],
+    "rust": [Path(os.environ["ANABRANCH_EXAMPLES"], "drill")],
     "http": [sys.executable, APPS / "on_http.py"],
     "kurrentdb": [sys.executable, APPS / "on_kurrentdb.py"],
     "kafka": [sys.executable, APPS / "on_kafka.py"],

@@ -186,10 +186,7 @@ fn tell(args: &Args, findings: &Findings, settings: &Settings) -> anyhow::Result
     let well = broken.is_empty() && !lacks_faults && !lacks_purges;
     if !well {
         let seed = settings.cluster.seed;
-        eprintln!(
-            "to repeat the faults of this run: cargo run --release -p anabranch-harness -- {}",
-            repeat(args, seed)
-        );
+        eprintln!("to repeat the faults of this run: just harness {}", repeat(args, seed));
     }
     Ok(well)
 }

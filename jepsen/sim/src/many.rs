@@ -234,7 +234,13 @@ impl Shared {
             }
             let is_inconclusive = matches!(ended, Err(NoOutcome::NotRun(_)));
             let excerpt = ended.map(|outcome| outcome.excerpt).unwrap_or_default();
-            tally.failures.push(Failure { job: job.clone(), words, laws, excerpt, is_inconclusive });
+            tally.failures.push(Failure {
+                job: job.clone(),
+                words,
+                laws,
+                excerpt,
+                is_inconclusive,
+            });
         }
         let Some(progress) = &self.progress else { return };
         let failures = tally.failures.len();

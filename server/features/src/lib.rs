@@ -1,5 +1,6 @@
-//! A crate without code, which lets `cargo run` and `cargo test --workspace` share one build.
+//! A crate without code, which lets all cargo commands share one build of the dependencies.
 //!
-//! Cargo compiles a dependency again if it gets other features, and then every crate that uses it. This crate is a
-//! default member of the workspace, and asks for the features that only tests need. Releases are built with
-//! `-p anabranch-cli`, and so without them. `scripts/one-build.sh` names a feature that is missing here.
+//! Cargo chooses the features of a dependency from the packages that a command names. If they differ, it compiles that
+//! dependency again, and then every crate that uses it. This crate depends on enough libraries to turn on every feature
+//! that the workspace uses. It is a default member, and a dev-dependency of each crate. Packages are built with
+//! `-p anabranch-cli`, and so without the features of the tests. `scripts/one-build.sh` fails if a library is missing here.

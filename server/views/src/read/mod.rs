@@ -44,7 +44,7 @@ mod span;
 mod spec;
 mod stream;
 mod stretch;
-#[cfg(any(test, feature = "testing"))]
+// Other crates test with it. A feature for that would compile all layers twice.
 pub mod testing;
 #[cfg(test)]
 mod tests;
