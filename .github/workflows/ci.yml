@@ -4,6 +4,15 @@ on:
   push:
     branches: [main]
   pull_request:
+  # The nightly workflow and the release workflow name other commands.
+  workflow_call:
+    inputs:
+      command:
+        type: string
+        required: true
+      minutes:
+        type: number
+        required: true
 
 permissions:
   contents: read
@@ -15,7 +24,7 @@ jobs:
     container:
       image: rust:1.95-bookworm
       options: --privileged --init
-    timeout-minutes: 60
+    timeout-minutes: ${{ inputs.minutes || 60 }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -33,7 +42,8 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
           apt-get update
-          apt-get install -y --no-install-recommends iproute2 openjdk-17-jdk-headless python3-venv
+          apt-get install -y --no-install-recommends iproute2 maven openjdk-17-jdk-headless python3-venv
           python3 -m venv /opt/python
+          /opt/python/bin/pip install rust-just==1.59.0
           echo /opt/python/bin >>"$GITHUB_PATH"
-      - run: .ci/run
+      - run: ${{ inputs.command || '.ci/run' }}

@@ -9,7 +9,10 @@ permissions:
   contents: read
 
 jobs:
+  checks:
+    uses: ./.github/workflows/full.yml
   packages:
+    needs: checks
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
