@@ -72,6 +72,8 @@ breaks() {
     rm -rf old
     cp -r "$release/typescript" old
     ln -s ../client/typescript/dist/generated old/generated
+    # A program passes in objects of today's classes.
+    sed -i -E 's/^(import .*\{ (Client|StateCache) \} from ).*/\1"anabranch";/' old/*.d.ts
     cp "$release/readme.mts" .
     python "$tools/typescript_api.py" old >api.mts
     tsc --strict --skipLibCheck --module nodenext --lib es2022 --types node \

@@ -17,10 +17,13 @@ for name in re.findall(r"^export type \{ (?:\w+ as )?(\w+) \}", declarations, re
     print(f"type Has{name} = New.{name};")
 index = (folder / "index.d.ts").read_text()
 public = index + "".join((folder / f"{file}.d.ts").read_text() for file in re.findall(r'^export \* from "./(\w+)', index, re.M))
-for kind, name in re.findall(r"^export (?:declare )?(\w+) (\w+)", declarations, re.M):
+for kind, name, generic in re.findall(r"^export (?:declare )?(\w+) (\w+)(<\w+(?: extends \w+)?>)?", declarations, re.M):
     if not re.search(rf"\b{name}\b", public):
         continue
-    old, new = f"Old.{name}", f"New.{name}"
+    # A generic type is compared for one argument: its constraint, if it has one.
+    constraint = re.search(r"extends (\w+)", generic)
+    argument = f"<Old.{constraint[1]}>" if constraint else "<{ sample: 1 }>" if generic else ""
+    old, new = f"Old.{name}{argument}", f"New.{name}{argument}"
     if kind == "class":
         # Programs make no object of a class that is exported as a type, or has a private constructor.
         if not re.search(rf"^export type .*\b{name}\b|class {name} [^}}]*private constructor", declarations, re.M):
