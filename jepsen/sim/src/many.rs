@@ -1,6 +1,7 @@
 //! Makes many runs: each seed in its own process, several at the same time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
+use rustix::process::Signal;
 
 use crate::corpus::Job;
 use crate::coverage::{Coverage, Gaps};
@@ -76,8 +78,8 @@ pub struct Tally {
 
 /// Reason why a run has no outcome.
 enum NoOutcome {
-    /// The code under test has used up the processor time of the run.
-    Endless,
+    /// The code under test has ended the process, in this way.
+    Crashed(String),
     /// The run did not start or was broken off, with these last lines.
     NotRun(String),
 }
@@ -188,12 +190,18 @@ impl Shared {
         let said = String::from_utf8_lossy(&child.stdout);
         let outcome = said.lines().last().and_then(|line| serde_json::from_str(line).ok());
         if still::went_round(child.status) {
-            return Ok(Err(NoOutcome::Endless));
+            let words = "the run does not end: some code loops without ever waiting";
+            return Ok(Err(NoOutcome::Crashed(words.to_owned())));
         }
         let error = String::from_utf8_lossy(&child.stderr);
         let last: Vec<&str> = error.lines().rev().take(3).collect();
         let words = last.into_iter().rev().collect::<Vec<_>>().join(" / ");
-        Ok(outcome.ok_or_else(|| NoOutcome::NotRun(format!("{words} ({})", child.status))))
+        let words = format!("{words} ({})", child.status);
+        // A panic in a task can cause a second one while its runtime ends, and Rust then aborts.
+        if child.status.signal() == Some(Signal::ABORT.as_raw()) {
+            return Ok(Err(NoOutcome::Crashed(format!("the run was aborted: {words}"))));
+        }
+        Ok(outcome.ok_or(NoOutcome::NotRun(words)))
     }
 
     /// Adds a run to the tally. `again` is the outcome of the second run with the same seed.
@@ -208,10 +216,7 @@ impl Shared {
                     failure = Some((format!("{}: {}", first.law, first.words), laws));
                 }
             }
-            Err(NoOutcome::Endless) => {
-                let words = "the run does not end: some code loops without ever waiting";
-                failure = Some((words.to_owned(), Vec::new()));
-            }
+            Err(NoOutcome::Crashed(words)) => failure = Some((words.clone(), Vec::new())),
             Err(NoOutcome::NotRun(words)) => {
                 failure = Some((format!("the simulation itself failed: {words}"), Vec::new()));
             }
