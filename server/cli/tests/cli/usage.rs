@@ -9,6 +9,11 @@ use tempfile::tempdir;
 
 use crate::{anabranch, certificates, done, run, text, write_config};
 
+/// A node binds its ports before it reads its certificates, and `anabranch dev` may be using the usual ones.
+fn free_ports() -> [u16; 3] {
+    std::array::from_fn(|_| crate::ports::free_address().port())
+}
+
 #[test]
 fn help_names_every_command_and_the_exit_codes() {
     let help = done(["--help"]);
@@ -84,7 +89,7 @@ fn wrong_usage_ends_with_code_2() {
 fn check_prints_what_is_in_effect_flags_before_environment_before_file() {
     let dir = tempdir().unwrap();
     certificates(dir.path(), "eu");
-    write_config(dir.path(), "eu", [7101, 7201, 7301], "");
+    write_config(dir.path(), "eu", free_ports(), "");
     let file = dir.path().join("eu.toml");
     let check = |flags: &[&str], variables: &[(&str, &str)]| {
         let mut command = anabranch(["serve", "--check", "--config"]);
@@ -109,7 +114,7 @@ fn check_prints_what_is_in_effect_flags_before_environment_before_file() {
 #[test]
 fn a_configuration_that_does_not_fit_ends_with_code_2_and_says_what_is_allowed() {
     let dir = tempdir().unwrap();
-    write_config(dir.path(), "eu", [7101, 7201, 7301], "[clock]\nmax-drift = \"0ms\"\n");
+    write_config(dir.path(), "eu", free_ports(), "[clock]\nmax-drift = \"0ms\"\n");
     let output = anabranch(["serve", "--config"]).arg(dir.path().join("eu.toml")).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let said = text(&output.stderr);
@@ -120,7 +125,7 @@ fn a_configuration_that_does_not_fit_ends_with_code_2_and_says_what_is_allowed()
 fn a_clock_is_set_wrong_by_a_hidden_flag_only() {
     assert!(!done(["serve", "--help"]).contains("clock-offset"));
     let dir = tempdir().unwrap();
-    write_config(dir.path(), "eu", [7101, 7201, 7301], "");
+    write_config(dir.path(), "eu", free_ports(), "");
     let config = dir.path().join("eu.toml");
     let mut command = anabranch(["serve", "--test-clock-offset", "/nowhere/offset", "--config"]);
     let output = command.arg(&config).output().unwrap();
@@ -138,7 +143,7 @@ fn a_clock_is_set_wrong_by_a_hidden_flag_only() {
 #[test]
 fn check_looks_into_the_files_of_certificates() {
     let dir = tempdir().unwrap();
-    write_config(dir.path(), "eu", [7101, 7201, 7301], "");
+    write_config(dir.path(), "eu", free_ports(), "");
     let start = |flags: &[&str]| {
         let mut command = anabranch(["serve", "--config"]);
         command.arg(dir.path().join("eu.toml")).args(flags).output().unwrap()
@@ -161,7 +166,7 @@ fn check_looks_into_the_files_of_certificates() {
 fn a_node_warns_if_every_user_can_read_its_key_or_its_data() {
     let dir = tempdir().unwrap();
     certificates(dir.path(), "eu");
-    write_config(dir.path(), "eu", [7101, 7201, 7301], "");
+    write_config(dir.path(), "eu", free_ports(), "");
     // The node stops at its certificate, which is empty.
     std::fs::write(dir.path().join("eu.pem"), "").unwrap();
     std::fs::create_dir(dir.path().join("data-eu")).unwrap();
@@ -270,7 +275,7 @@ fn every_command_fails_at_once_if_no_node_answers() {
 fn a_reader_that_has_seen_enough_ends_the_command_quietly() {
     let dir = tempdir().unwrap();
     certificates(dir.path(), "eu");
-    write_config(dir.path(), "eu", [7101, 7201, 7301], "");
+    write_config(dir.path(), "eu", free_ports(), "");
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let mut command = anabranch(["serve", "--check", "--config"]);
