@@ -143,7 +143,7 @@ class Drill(Regions):
         self.await_writes()
         self.succeeds([first], "aggregate define shop.json")
         self.roll(NODES[:-1], self.new)
-        has_old_format = json.loads(self.ask([first], "status --json").stdout)["format"] < NEW_FORMAT
+        has_old_format = json.loads(self.ask([first], "status --json").stdout)[0]["format"] < NEW_FORMAT
         if has_old_format:
             self.refuses(first, "upgrade finalize", "node 3 of asia is too old")
         self.succeeds([first], "groups create billing --category shop")
