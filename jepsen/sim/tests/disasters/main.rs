@@ -245,7 +245,7 @@ fn for_seeds(usual: Range<u64>, trial: impl Fn(u64)) {
         .without_time()
         .with_ansi(false);
     let _logging = tracing::subscriber::set_default(log.with_test_writer().finish());
-    // Only `just soak`, which plants bugs, runs all seeds.
+    // Only the checked build, which has the planted bugs, is fast enough for all seeds.
     let is_soak = cfg!(feature = "planted-bugs");
     let end = if is_soak { usual.end } else { usual.end.min(usual.start + 2) };
     for seed in asked.unwrap_or(usual.start..end) {
