@@ -1,11 +1,9 @@
-//! The command line of Anabranch: the binary `anabranch`, its commands, the demo and history files.
+//! The command line of Anabranch: the binary `anabranch`, its commands and the demo.
 
 mod commands;
-mod date;
 pub mod demo;
-pub mod history;
-mod input;
-mod recovered;
 pub mod screen;
 
+pub use anabranch_procedures::history;
+use anabranch_procedures::{date, input, recovered};
 pub use commands::main;

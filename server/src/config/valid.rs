@@ -134,6 +134,10 @@ impl ValidConfig {
     pub fn node(&self) -> NodeId {
         self.node
     }
+    /// Returns the data directory.
+    pub fn data_dir(&self) -> &std::path::Path {
+        &self.data_dir
+    }
     /// Returns this node, as its data folder names it.
     pub fn owner(&self) -> Owner {
         Owner { cluster: self.cluster.clone(), region: self.region.clone(), node: self.node }

@@ -151,7 +151,11 @@ pub async fn run(command: Command) -> Result<Exit> {
                 removed: false,
             };
             // The call for changes would hash it again.
-            super::kafka::append(&connect.client().await?, change.event().into()).await?;
+            anabranch_procedures::partitions::append(
+                &connect.client().await?,
+                change.event().into(),
+            )
+            .await?;
             println!("{change}");
         }
         Command::Password { name, scram: None, connect } => {

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 
 use super::Exit;
-use super::backup::RemoteLog;
-use super::members::Region;
+use super::members::region_of;
 use super::print::clean;
+use anabranch_procedures::region::RemoteLog;
 
 /// Check the archive of a running region
 #[derive(Debug, clap::Subcommand)]
@@ -31,7 +31,7 @@ pub enum Command {
 
 /// Runs the command.
 pub async fn run(Command::Verify { config, from_node }: Command) -> Result<Exit> {
-    let region = Region::read(&config)?;
+    let region = region_of(&config)?;
     let (mut bad, mut all) = (0, 0);
     for shard in 0..region.shards {
         let log = RemoteLog::open(&region, shard, from_node).await?;

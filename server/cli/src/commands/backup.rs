@@ -1,8 +1,5 @@
 //! `anabranch backup`.
 
-mod needed;
-mod remote;
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,10 +14,11 @@ use futures_util::future::try_join_all;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use indicatif::DecimalBytes;
 
-pub(super) use self::needed::Needed;
-pub(super) use self::remote::RemoteLog;
-use super::keys::SavedKeys;
-use super::members::Region;
+use anabranch_procedures::region::RemoteLog;
+use anabranch_procedures::restore::{Needed, SavedKeys};
+
+use super::keys::saved_at;
+use super::members::region_of;
 use super::print::clean;
 use super::{Exit, WrongUsage};
 
@@ -114,7 +112,7 @@ async fn take_over(config: &Path) -> Result<()> {
     let Some(backup) = Config::read(config)?.backup else {
         return Err(WrongUsage("the configuration has no backup.to".to_owned()).into());
     };
-    let log = RemoteLog::open(&Region::read(config)?, 0, None).await?;
+    let log = RemoteLog::open(&region_of(config)?, 0, None).await?;
     let region = log.owner().region.as_str();
     for address in backup.keys_to.iter().chain([&backup.to]) {
         Place::open(address)?.create_child(region)?.set_writer(Writer::Chosen(log.life())).await?;
@@ -140,7 +138,7 @@ pub(super) fn scheduled(
 /// Returns the file that `--keys` names.
 pub(super) async fn saved_keys(file: Option<&Path>, config: &Path) -> Result<Option<SavedKeys>> {
     let Some(file) = file else { return Ok(None) };
-    SavedKeys::at(file, &Config::read(config)?).await.map(Some)
+    saved_at(file, &Config::read(config)?).await.map(Some)
 }
 
 async fn check_places(args: &Create, keys: Option<&SavedKeys>) -> Result<()> {
@@ -162,7 +160,7 @@ async fn check_places(args: &Create, keys: Option<&SavedKeys>) -> Result<()> {
 }
 
 async fn create(args: &Create) -> Result<()> {
-    let region = Region::read(&args.config)?;
+    let region = region_of(&args.config)?;
     let keys = saved_keys(args.keys.as_deref(), &args.config).await?;
     check_places(args, keys.as_ref()).await?;
     let needed = Needed::default();
@@ -172,6 +170,14 @@ async fn create(args: &Create) -> Result<()> {
     )
     .await?;
     for log in logs {
+        let RemoteLog { shard, unconfirmed, .. } = log;
+        if args.from_node.is_some() && unconfirmed > 0 {
+            eprintln!(
+                "warning: the backup leaves out {unconfirmed} entries of shard {shard} that the node does not know to \
+                 be committed. They may hold acknowledged events; `anabranch recover` keeps them \
+                 (docs/runbooks/lost-majority.md)"
+            );
+        }
         ensure!(log.end() > 1, "the node has applied no entry of the log yet");
         let place = Place::create(&args.place)?.of_shard(log.shard);
         if log.shard == 0 && matches!(place.manifest_file().await, Ok(None)) {
@@ -306,7 +312,10 @@ async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
         println!("whole: the backup holds {}", describe(&manifest));
     } else {
         println!("intact, but without keys: the backup holds {}", describe(&manifest));
-        println!("check with --keys that the keys of these subjects are saved: {subjects}");
+        println!(
+            "check with --keys that the keys of these subjects are saved: {}",
+            clean(&subjects)
+        );
     }
     payloads.iter().for_each(|line| println!("{line}"));
     Ok(manifest)

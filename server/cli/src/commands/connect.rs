@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anabranch_client::wire::StatusRequest;
 use anabranch_client::wire::cluster_client::ClusterClient;
-use anabranch_client::{
-    BuildError, Channel, Client, Login, ReadError, connect_endpoint, system_roots,
-};
-use anabranch_proto::convert::{cause, sources, with_remedy};
+use anabranch_client::{BuildError, Channel, Client, connect_endpoint, system_roots};
+pub use anabranch_procedures::errors::{answered, explain};
+use anabranch_procedures::region::cluster_client;
+use anabranch_proto::convert::with_remedy;
 use anyhow::{Context, Result, bail};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -193,15 +193,6 @@ impl Connect {
     }
 }
 
-/// Returns the cluster service of a node, for a caller that needs no log-in.
-pub fn cluster_at(channel: tonic::transport::Channel) -> ClusterClient<Channel> {
-    cluster_client(Channel::new(channel, Login::default()))
-}
-
-fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
-    ClusterClient::new(channel).max_decoding_message_size(64 * 1024 * 1024)
-}
-
 /// Connects to a node whose calls take up to `within`, for any of its services.
 pub async fn channel(
     url: &str,
@@ -318,34 +309,6 @@ impl TlsOptions {
 
 fn read(path: &Path) -> Result<Vec<u8>> {
     crate::input::read(path).map(String::into_bytes)
-}
-
-/// Returns a node's refusal as an error, with the address of the node.
-pub fn answered(endpoint: &str, status: tonic::Status) -> anyhow::Error {
-    if sources(&status).next().is_some() {
-        return anyhow::anyhow!("{endpoint}: the call got no answer: {}", cause(&status));
-    }
-    let message = match (status.code(), status.message()) {
-        (tonic::Code::Unimplemented, "") => {
-            "this port does not know the call; the node may be too old"
-        }
-        (_, message) => message,
-    };
-    anyhow::anyhow!("{endpoint}: {message} ({:?})", status.code())
-}
-
-/// Returns a reader's error, with a hint if no node could be reached.
-pub fn explain(error: ReadError) -> anyhow::Error {
-    if let ReadError::Refused { code: tonic::Code::Unimplemented, message } = &error
-        && message.is_empty()
-    {
-        return anyhow::anyhow!(
-            "the node does not know this call; upgrade it (docs/deploy/upgrading.md)"
-        );
-    }
-    let unreachable = error.is_unreachable();
-    let error = anyhow::Error::new(error);
-    if unreachable { error.context("no node could be reached; check --endpoint") } else { error }
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! `anabranch export`.
 
-mod old_import;
 mod rules;
 
 use std::collections::BTreeMap;
@@ -8,12 +7,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::history::{Entry, HistoryError, HistoryWriter, Source, take_holders};
+use crate::history::{Entry, HistoryError, HistoryWriter, old_import};
 use crate::screen::Progress;
-use anabranch_client::{Client, Event, From, Order};
+use anabranch_client::{Client, From, Order};
 use anabranch_core::event::category;
-use anabranch_core::happened::{REGION_KEY, TIME_KEY};
-use anabranch_core::query::drop_condition;
 use anabranch_core::{Context, Cursor};
 use anyhow::{Result, ensure};
 use indicatif::HumanCount;
@@ -22,10 +19,10 @@ use tokio::time::{Instant, sleep};
 
 use super::Exit;
 use super::connect::{Connect, explain};
-use super::kafka::partitions::Partitions;
 use super::kurrentdb::Pins;
 use super::print::clean;
 use super::times::Bounds;
+use anabranch_procedures::partitions::Partitions;
 pub(super) use rules::Seen;
 
 /// Number of events between two updates of the progress.
@@ -146,7 +143,7 @@ async fn export(
                 continue;
             }
             pins.add_to(&mut event).await?;
-            let mut entry = entry(event);
+            let mut entry = Entry::of(event);
             // A node of release 0.1 ignores the dates.
             if !args.bounds.includes(entry.unix_ms) {
                 continue;
@@ -245,34 +242,5 @@ fn taken(result: Result<(), HistoryError>) -> Result<bool> {
             Ok(false)
         }
         Err(error) => Err(error.into()),
-    }
-}
-
-/// Converts an event to an entry. An event that was imported keeps the time and region of its first
-/// import.
-pub(super) fn entry(event: Event) -> Entry {
-    let (unix_ms, region) = old_import::happened(&event)
-        .unwrap_or_else(|| (event.happened_ms(), event.dot.origin.region.to_string()));
-    let id = Some(event.id());
-    let Event { dot, stamp, stream, kind, payload, mut metadata, source, .. } = event;
-    metadata.remove(TIME_KEY);
-    drop_condition(&mut metadata);
-    let holders = take_holders(&mut metadata);
-    let region = metadata.remove(REGION_KEY).unwrap_or(region);
-    let source = source.map(|source| {
-        let anabranch_client::Source { context, identity, place } = *source;
-        Source { dot, stamp, place, context, identity }
-    });
-    Entry {
-        region,
-        unix_ms,
-        stream,
-        kind,
-        payload,
-        metadata,
-        id,
-        holders,
-        source,
-        ..Entry::default()
     }
 }

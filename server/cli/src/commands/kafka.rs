@@ -1,22 +1,19 @@
 //! `anabranch kafka`.
 
-pub(super) mod partitions;
-
 use std::time::Duration;
 
-use anabranch_client::{Client, event};
-use anabranch_core::Event;
+use anabranch_client::Client;
 use anabranch_core::kafka::kind::{declaration, declaring_stream};
 use anabranch_core::kafka::{Move, PARTITIONS_MAX, Shape, category_of, is_id, topic_stream};
-use anabranch_core::sequencer::Submission;
 use anabranch_core::topic::{MIN_REGIONS, Topic};
 use anabranch_server::views::offsets::PARTITIONS;
 use anyhow::{Context, Result, ensure};
 
 use super::connect::{Connect, explain};
 use super::print::clean;
-use super::residency::rules::Rules;
 use super::{Exit, WrongUsage};
+use anabranch_procedures::partitions::{self, append, state_of};
+use anabranch_procedures::residency::Rules;
 
 /// Longest wait until all regions have confirmed the home of a topic.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(30);
@@ -108,13 +105,6 @@ pub async fn run(command: Command) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Reads the state of a topic, which need not exist.
-pub(super) async fn state_of(client: &Client, category: &str) -> Result<Topic> {
-    let events = client.read_stream(Topic::stream(category)).collect().await.map_err(explain)?;
-    let all = events.iter().filter_map(|one| Topic::read(&one.payload).ok());
-    Ok(all.max_by_key(|one| one.version).unwrap_or_default())
-}
-
 /// Refuses a category that has events, or is declared as a topic. A deleted log topic counts as new.
 async fn check_new(client: &Client, category: &str) -> Result<Shape> {
     let length = async |stream: String| partitions::length(client, &stream).await.map_err(explain);
@@ -187,20 +177,4 @@ async fn first_home(client: &Client, category: &str) -> Result<String> {
     let mut regions = std::iter::once(&status.region).chain(active);
     let home = regions.find(|region| holders.names().any(|name| name == *region));
     home.cloned().with_context(|| format!("none of its holders {holders} accepts appends"))
-}
-
-/// Appends events that have no metadata.
-pub(super) async fn append(
-    client: &Client,
-    Submission { request, expectations, .. }: Submission,
-) -> Result<()> {
-    let new = |one: &Event| event(one.kind.clone()).payload(one.payload.clone());
-    let (first, rest) = request.events.split_first().context("there is nothing to append")?;
-    let append = client.append(&first.stream, new(first));
-    let append = rest.iter().fold(append, |append, one| append.and(&one.stream, new(one)));
-    expectations
-        .into_iter()
-        .fold(append, |append, on| append.expect_of(on.stream, on.expected))
-        .await?;
-    Ok(())
 }

@@ -50,10 +50,10 @@ mod upgrade;
 mod verify;
 
 use std::error::Error;
-use std::fmt;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anabranch_procedures::errors::WrongUsage;
 use anabranch_server::config::ConfigError;
 use clap::{Parser, Subcommand};
 use print::clean;
@@ -173,17 +173,6 @@ pub fn main() -> ExitCode {
         if usage { Exit::Usage.into() } else { Exit::Failed.into() }
     })
 }
-
-/// Flags that do not make sense, alone or together.
-#[derive(Debug, PartialEq, Eq)]
-struct WrongUsage(String);
-
-impl fmt::Display for WrongUsage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-impl Error for WrongUsage {}
 
 /// Ends the command quietly when the reader of its output has closed the pipe, as in `status | head`.
 /// `println!` would panic.

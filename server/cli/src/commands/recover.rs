@@ -8,7 +8,7 @@ use anabranch_server::shard::named_categories;
 use anyhow::{Context, Result, ensure};
 
 use super::Exit;
-use super::members::Region;
+use super::members::region_of;
 use super::print::clean;
 
 /// Recover a region from one surviving node, after a majority of its disks was lost
@@ -62,7 +62,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         );
     }
     let Some(part) = args.part.filter(|_| !args.dry_run) else { return Ok(Exit::Done) };
-    let running = Region::read(&args.config)?.running_with_a_log().await;
+    let running = region_of(&args.config)?.running_with_a_log().await;
     ensure!(
         running.is_empty(),
         "nodes {running:?} still run and hold a log. If they are a majority, nothing needs to be recovered; \

@@ -7,18 +7,15 @@ pub(super) mod say;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anabranch_client::Channel;
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{ChangeRegionRequest, RegionStatus};
 use anabranch_proto::convert::whole_status;
-use anabranch_proto::v1::ChangeRegionResponse;
-use anabranch_proto::v1::cluster_client::ClusterClient;
 use anyhow::{Context, Result, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
 use super::Exit;
-use super::members::Region;
+use super::members::region_of;
 
 /// Seconds that a change may take by default.
 const WITHIN_S: u32 = 30;
@@ -193,7 +190,7 @@ pub async fn run(command: Command) -> Result<Exit> {
             (change, ChangeRegionRequest { from: from.unwrap_or_default(), ..to(Goal::Lift) })
         }
         Command::Sign(reach) => {
-            let (_, status) = Region::read(&reach.config)?.leader(0).await?;
+            let (_, status) = region_of(&reach.config)?.leader(0).await?;
             (
                 Change { region: status.region, dry_run: false, within: WITHIN_S, reach },
                 to(Goal::Sign),
@@ -204,7 +201,7 @@ pub async fn run(command: Command) -> Result<Exit> {
 }
 
 async fn list(reach: &Reach) -> Result<Exit> {
-    let status = whole_status(Region::read(&reach.config)?.statuses().await?);
+    let status = whole_status(region_of(&reach.config)?.statuses().await?);
     if reach.json {
         println!("{}", say::as_json(&status));
     } else {
@@ -216,7 +213,7 @@ async fn list(reach: &Reach) -> Result<Exit> {
 async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exit> {
     let region = &change.region;
     let goal = message.goal();
-    let asked = Region::read(&change.reach.config)?;
+    let asked = region_of(&change.reach.config)?;
     if change.dry_run {
         let before = whole_status(asked.statuses().await?);
         let is_for_others =
@@ -233,18 +230,9 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
         return Ok(Exit::Done);
     }
     let within = Duration::from_secs(change.within.into());
-    let at_leader = async |mut cluster: ClusterClient<Channel>, shard| {
-        let mut request = tonic::Request::new(ChangeRegionRequest {
-            shard,
-            region: region.clone(),
-            ..message.clone()
-        });
-        request.set_timeout(within);
-        cluster.change_region(request).await
-    };
-    let shards = asked.at_each_leader(within, at_leader).await?;
-    let changed =
-        ChangeRegionResponse { was_so: shards.iter().all(|shard| shard.was_so), ..shards[0] };
+    let may_lose = message.lose_payloads;
+    let message = ChangeRegionRequest { region: region.clone(), ..message };
+    let changed = asked.change_region(&message, within).await?;
     let after = whole_status(
         asked.statuses().await.context("the change is made, but its result cannot be shown")?,
     );
@@ -260,7 +248,7 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
         });
         println!("{json}");
     } else {
-        println!("{}", say::said(&after, region, goal, changed.was_so, message.lose_payloads));
+        println!("{}", say::said(&after, region, goal, changed.was_so, may_lose));
     }
     Ok(Exit::Done)
 }

@@ -1,7 +1,5 @@
 //! `anabranch residency`.
 
-pub(super) mod rules;
-
 use std::time::Duration;
 
 use anabranch_client::{Client, ResidencyError, ResidencyRule};

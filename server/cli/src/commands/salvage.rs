@@ -12,10 +12,10 @@ use anabranch_server::node::{Environment, Salvager};
 use anyhow::{Result, ensure};
 
 use super::Exit;
-use super::export::{Seen, entry, name_withheld};
-use super::kafka::partitions::Partitions;
+use super::export::{Seen, name_withheld};
 use super::print::clean;
-use crate::history::HistoryWriter;
+use crate::history::{Entry, HistoryWriter};
+use anabranch_procedures::partitions::Partitions;
 
 /// Export the intact events of a damaged node, also if it does not start
 ///
@@ -81,7 +81,7 @@ fn write(salvager: &Salvager, file: &Path) -> Result<Salvaged> {
             *withheld.entry(of).or_insert(0) += 1;
             return Ok(());
         }
-        let entry = entry(event);
+        let entry = Entry::of(event);
         partitions.note(&entry);
         seen.note(&entry);
         count += 1;

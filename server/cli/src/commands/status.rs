@@ -1,26 +1,22 @@
 //! `anabranch status`.
 
-use std::future::Future;
 use std::time::Duration;
 
-use anabranch_client::wire::cluster_client::ClusterClient;
 use anabranch_client::wire::{Context, Dot, NodeStatus, RegionStatus, StatusResponse};
-use anabranch_client::{Channel, Stamp, status_of_leader};
+use anabranch_client::{Stamp, status_of_leader};
 use anabranch_proto::convert::{part_for_people, status_of_all};
 use anyhow::Result;
 use comfy_table::{Table, presets};
 use futures_util::future::join_all;
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use super::Exit;
 use super::connect::{Connect, answered};
 use super::print::{clean, utc};
+pub use anabranch_procedures::region::ask_shards as ask;
+use anabranch_procedures::region::in_time;
 use anabranch_server::hex::to_hex;
-
-/// Time that a node has to report its status.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Show the state of regions and nodes
 ///
@@ -74,21 +70,6 @@ pub async fn ask_all(connect: &Connect) -> Vec<(String, Result<Vec<StatusRespons
     join_all(asking).await
 }
 
-/// Connects to a node and asks for the status of each shard. Returns after [`ANSWER_WITHIN`] at the latest.
-pub async fn ask(
-    at: &str,
-    connecting: impl Future<Output = Result<ClusterClient<Channel>>>,
-) -> Result<Vec<StatusResponse>> {
-    let asking = async {
-        let cluster = &connecting.await?;
-        let ask = |request| async move {
-            cluster.clone().status(request).await.map(tonic::Response::into_inner)
-        };
-        status_of_all(ask).await.map_err(|status| answered(at, status))
-    };
-    in_time(at, asking).await
-}
-
 /// Asks the leader of each shard, through the node `at`.
 pub async fn ask_leaders(connect: &Connect, at: &str) -> Result<Vec<StatusResponse>> {
     let asking = async {
@@ -97,11 +78,6 @@ pub async fn ask_leaders(connect: &Connect, at: &str) -> Result<Vec<StatusRespon
         status_of_all(ask).await.map_err(|status| answered(at, status))
     };
     in_time(at, asking).await
-}
-
-async fn in_time<T>(at: &str, asking: impl Future<Output = Result<T>>) -> Result<T> {
-    let answer = timeout(ANSWER_WITHIN, asking).await;
-    answer.unwrap_or_else(|_| Err(anyhow::anyhow!("{at}: no answer within {ANSWER_WITHIN:?}")))
 }
 
 /// Describes the status of a node in lines of text.

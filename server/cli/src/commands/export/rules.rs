@@ -9,8 +9,8 @@ use anabranch_core::event::category;
 use anabranch_core::residency::{PREFIX, Rule};
 use anyhow::Result;
 
-use crate::commands::residency::rules::Rules;
 use crate::history::Entry;
+use anabranch_procedures::residency::Rules;
 
 /// Names that an export has so far.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 
-use super::{ASK_AGAIN, Region};
+use anabranch_procedures::region::{ASK_AGAIN, Region};
 
 /// Waits until the region keeps a majority without these nodes, but at most `within`.
 pub(super) async fn check(region: &Region, stopping: &[u64], within: Duration) -> Result<()> {

@@ -9,9 +9,9 @@ use anabranch_proto::convert::required;
 use anyhow::{Result, ensure};
 
 use super::say;
-use crate::commands::import::{carry, names_places};
 use crate::commands::print::clean;
 use crate::history::Entry;
+use anabranch_procedures::import::{carry, names_places};
 
 /// Number of events that are compared first. It grows by this factor until both regions have one of them.
 const WINDOW: u64 = 16;

@@ -35,9 +35,9 @@ use super::say;
 use crate::commands::Exit;
 use crate::commands::connect::Connect;
 use crate::commands::print::clean;
-use crate::commands::residency::rules::Rules;
 use crate::history::take_holders;
 use crate::recovered::note_ids;
+use anabranch_procedures::residency::Rules;
 
 /// Longest wait until a sealed region that has just started has a leader.
 const LEADER_WITHIN: Duration = Duration::from_secs(10);

@@ -3,6 +3,7 @@
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{RegionStatus, StatusResponse};
 use anabranch_client::{Dot, Stamp};
+pub use anabranch_procedures::region::{all, find};
 use anabranch_proto::convert::part_for_people;
 use anabranch_server::hex::to_hex;
 use comfy_table::Table;
@@ -10,16 +11,6 @@ use serde_json::{Value, json};
 
 use crate::commands::print::{clean, utc};
 use crate::commands::status::table;
-
-/// Returns what the status says of a region.
-pub fn find<'a>(status: &'a StatusResponse, region: &str) -> Option<&'a RegionStatus> {
-    all(status).find(|known| known.region == region)
-}
-
-/// Returns all regions, also guests and sealed ones.
-pub fn all(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
-    status.regions.iter().chain(&status.outside)
-}
 
 /// Describes a change that was made. `status` is from after it.
 /// `may_lose` is true if the operator accepts the loss of payloads.

@@ -12,7 +12,7 @@ use anabranch_core::sequencer::Expected;
 use anabranch_server::kafka::recovery::{Key, key_of};
 use anyhow::Result;
 
-use crate::commands::kafka::{partitions, state_of};
+use anabranch_procedures::partitions::{self, state_of};
 
 /// Streams that were read so far. A region itself remembers ids and retry keys only for a while.
 #[derive(Default)]

@@ -10,9 +10,11 @@
 //! `region`, `time`, `tags` and `id`. An export also writes the [`Source`] of each event, and the `holders` of a
 //! resident one.
 
+mod exported;
 mod fields;
 mod holders;
 mod objects;
+pub mod old_import;
 mod rows;
 mod scanner;
 mod source;
@@ -36,7 +38,7 @@ use anabranch_server::hex::to_hex;
 
 use crate::input::Input;
 pub(crate) use fields::without_zero_fraction;
-pub(crate) use holders::take_holders;
+pub use holders::take_holders;
 use objects::Objects;
 use rows::Rows;
 use scanner::{Problem, Scanner};
@@ -171,7 +173,7 @@ enum Form {
 
 impl HistoryFile {
     /// Begins to read. Events without a region get `region`.
-    pub(crate) fn open(input: &Input, region: &str) -> Self {
+    pub fn open(input: &Input, region: &str) -> Self {
         Self {
             path: input.name.clone(),
             region: region.to_owned(),

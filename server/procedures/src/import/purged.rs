@@ -9,19 +9,18 @@
 //! earlier releases let it add new lines to such a stream.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::IsTerminal;
 
 use anabranch_core::happened::SKEW_MS;
 use anyhow::{Result, bail};
 
-use super::Args;
+use super::Options;
 use super::earlier::Earlier;
 use super::identity::depends_on_spelling;
 use super::own::Fate;
 use super::replay::{Checked, Step};
 
 /// Decision about the lines in doubt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Choice {
     /// The file was imported before: in each stream, leave out as many of its first unknown lines as it has lost events
     Skip,
@@ -42,17 +41,17 @@ struct Unknown {
 }
 
 /// Returns the lines that stand for purged events. Fails if that takes a decision which the user has not made.
-pub fn lines(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeSet<u64>> {
+pub fn lines(options: &Options, file: &Checked, earlier: &Earlier) -> Result<BTreeSet<u64>> {
     let mut lines = BTreeSet::new();
-    if args.purged == Some(Choice::Add) {
+    if options.purged == Some(Choice::Add) {
         return Ok(lines);
     }
-    for (stream, mut unknown) in unknown(args, file, earlier)? {
+    for (stream, mut unknown) in unknown(options, file, earlier)? {
         let events = earlier.purged.get(&stream).map_or(0, |all| all.events) + unknown.unmatched;
-        unknown.first.retain(|line| *line >= args.from_line);
+        unknown.first.retain(|line| *line >= options.from_line);
         if let Some(line) = unknown.first.first()
             && (unknown.unmatched > 0 || unknown.before_readable != Some(events))
-            && args.purged.is_none()
+            && options.purged.is_none()
         {
             let how = if unknown.unmatched > 0 {
                 ", with its data spelled differently"
@@ -69,9 +68,13 @@ pub fn lines(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeSet<
     Ok(lines)
 }
 
-fn unknown(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeMap<String, Unknown>> {
+fn unknown(
+    options: &Options,
+    file: &Checked,
+    earlier: &Earlier,
+) -> Result<BTreeMap<String, Unknown>> {
     let mut streams = BTreeMap::<_, Unknown>::new();
-    let can_decide = args.purged.is_some() || std::io::stdin().is_terminal();
+    let can_decide = options.purged.is_some() || options.is_attended;
     let unmatched = if can_decide { earlier.gone.unmatched() } else { BTreeMap::new() };
     if earlier.purged.is_empty() && unmatched.is_empty() {
         return Ok(streams);
@@ -90,7 +93,7 @@ fn unknown(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeMap<St
             && !entry.lacks_time
             && purged.is_some_and(|all| all.until_unix_ms + SKEW_MS < entry.unix_ms);
         if Fate::of(&entry) != Fate::Appended
-            || !args.wants_region(&entry)
+            || !options.wants_region(&entry)
             || earlier.is_left_out(&entry)
         {
             continue;

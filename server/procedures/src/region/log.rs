@@ -16,8 +16,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use crate::commands::connect::answered;
-use crate::commands::members::Region;
+use super::Region;
+use crate::errors::answered;
 
 /// Time that a node has for one answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
@@ -28,6 +28,8 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub struct RemoteLog {
     at: String,
     pub shard: u16,
+    /// Number of entries that the node does not know to be committed.
+    pub unconfirmed: u64,
     client: BackupClient<Channel>,
     owner: Owner,
     life: Incarnation,
@@ -48,17 +50,10 @@ impl RemoteLog {
             client.begin(BeginRequest { shard: shard.into(), confirmed: node.is_none() }).await;
         let BeginResponse { cluster, region, end, unconfirmed, purged, incarnation, .. } =
             begun.map_err(|status| answered(&at, status))?.into_inner();
-        if node.is_some() && unconfirmed > 0 {
-            eprintln!(
-                "warning: the backup leaves out {unconfirmed} entries of shard {shard} that the node does not know to \
-                 be committed. They may hold acknowledged events; `anabranch recover` keeps them \
-                 (docs/runbooks/lost-majority.md)"
-            );
-        }
         let owner = Owner { cluster, region: region.parse()? };
         // A node of release 0.2.0 does not tell it, and never purges.
         let life = Incarnation(incarnation[..].try_into().map_or(0, u128::from_be_bytes));
-        Ok(Self { at, shard, client, owner, life, first: purged + 1, end })
+        Ok(Self { at, shard, unconfirmed, client, owner, life, first: purged + 1, end })
     }
 
     /// Lets the node check the object of its archive that holds an entry.

@@ -12,8 +12,6 @@ use anyhow::Result;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::commands::print::clean;
-
 /// Needs of the entries that were noted.
 #[derive(Default)]
 pub struct Needed {
@@ -48,7 +46,7 @@ impl Needed {
     /// Lists the subjects of the keys, with commas between them. Only counts those after the first `most`.
     pub fn subjects(&self, most: usize) -> String {
         let all = self.keys.subjects(None);
-        let mut named = Vec::from_iter(all.iter().take(most).map(|it| clean(it).to_string()));
+        let mut named = Vec::from_iter(all.iter().take(most).map(|it| it.to_string()));
         named.extend((all.len() > most).then(|| format!("and {} more", all.len() - most)));
         named.join(", ")
     }

@@ -5,7 +5,7 @@ use anabranch_core::happened::TIME_KEY;
 use anabranch_core::{EventId, Origin};
 
 /// Returns true if release 0.1 may have written to this origin.
-pub(super) fn may_be_in(origin: &Origin) -> bool {
+pub fn may_be_in(origin: &Origin) -> bool {
     origin.incarnation.is_of_early_founder()
 }
 

@@ -11,9 +11,9 @@ use anyhow::{Result, ensure};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::LOOK_EVERY;
-use crate::commands::connect::explain;
+use crate::errors::explain;
 
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Time for a rule to reach all shards of a region.
 const SHARDS_WITHIN: Duration = Duration::from_secs(30);
 

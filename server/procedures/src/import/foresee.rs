@@ -10,7 +10,7 @@ use tonic::Code;
 
 use super::earlier::Earlier;
 use super::replay::{Checked, Step};
-use super::{Args, Remarks};
+use super::{Options, Remarks};
 use crate::history::Entry;
 
 const IN_DOUBT: &str = "has neither time nor id, and equals an event that another file has brought. If such lines \
@@ -18,7 +18,7 @@ const IN_DOUBT: &str = "has neither time nor id, and equals an event that anothe
 
 /// Fails for a new event that its stream would refuse, and for a line that may or may not be new.
 pub async fn check(
-    args: &Args,
+    options: &Options,
     client: &Client,
     file: &Checked,
     earlier: &Earlier,
@@ -33,7 +33,7 @@ pub async fn check(
     let mut equal = 0;
     let mut has_new = false;
     while let Some(entry) = entries.next().transpose()? {
-        if !args.appends(&entry) || earlier.is_left_out(&entry) {
+        if !options.appends(&entry) || earlier.is_left_out(&entry) {
             continue;
         }
         let mut step = Step::alone(entry);
@@ -51,7 +51,7 @@ pub async fn check(
         }
     }
     match first_equal.filter(|_| has_new) {
-        Some(doubt) if earlier.has_other_file && !args.skip_equal => return Err(doubt.into()),
+        Some(doubt) if earlier.has_other_file && !options.skip_equal => return Err(doubt.into()),
         Some(_) => remarks.count(equal, "lines equal events of an earlier import, and are not added; if they are new, give them a time or an id"),
         None => {}
     }

@@ -22,7 +22,7 @@ use super::counters::is_marked;
 use super::own::{Fate, Own};
 use super::replay::{Checked, Step};
 use super::{Remarks, TIMEOUT, difference};
-use crate::commands::connect::explain;
+use crate::errors::explain;
 use crate::history::{Entry, Source};
 
 /// Metadata key that marks a correction.

@@ -5,14 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_client::{Client, ReadError};
+use anabranch_client::{Client, ReadError, event};
 use anabranch_core::event::category;
 use anabranch_core::kafka::kind::is_topic_stream;
 use anabranch_core::kafka::{PARTITIONS_MAX, has_topic, partition_added, topic_stream};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
-use anabranch_core::{RegionName, retention};
+use anabranch_core::topic::Topic;
+use anabranch_core::{Event, RegionName, retention};
 use anyhow::{Context, Result, ensure};
 
+use crate::errors::explain;
 use crate::history::Entry;
 
 /// Beginning of the stream of such a line. The category follows.
@@ -83,7 +85,7 @@ pub async fn complete(client: &Client, line: &Entry) -> Result<()> {
         adding.request.events.resize(more as usize, partition_added(name));
         let expected = known.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
         adding.expectations.push(Expectation { stream: stream.clone(), expected });
-        super::append(client, adding).await?;
+        append(client, adding).await?;
     }
     Ok(())
 }
@@ -93,4 +95,27 @@ pub async fn length(client: &Client, stream: &str) -> Result<u64, ReadError> {
     let page = client.streams().prefix(stream).limit(1).page("").await?;
     let found = page.streams.iter().find(|listed| listed.name == stream);
     Ok(found.map_or(0, |listed| listed.events))
+}
+
+/// Reads the state of a topic, which need not exist.
+pub async fn state_of(client: &Client, category: &str) -> Result<Topic> {
+    let events = client.read_stream(Topic::stream(category)).collect().await.map_err(explain)?;
+    let all = events.iter().filter_map(|one| Topic::read(&one.payload).ok());
+    Ok(all.max_by_key(|one| one.version).unwrap_or_default())
+}
+
+/// Appends events that have no metadata.
+pub async fn append(
+    client: &Client,
+    Submission { request, expectations, .. }: Submission,
+) -> Result<()> {
+    let new = |one: &Event| event(one.kind.clone()).payload(one.payload.clone());
+    let (first, rest) = request.events.split_first().context("there is nothing to append")?;
+    let append = client.append(&first.stream, new(first));
+    let append = rest.iter().fold(append, |append, one| append.and(&one.stream, new(one)));
+    expectations
+        .into_iter()
+        .fold(append, |append, on| append.expect_of(on.stream, on.expected))
+        .await?;
+    Ok(())
 }

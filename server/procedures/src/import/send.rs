@@ -85,14 +85,14 @@ pub struct Sender {
 }
 
 impl Sender {
-    pub fn new(client: Client, shards: u16, id: ProducerId) -> Self {
+    pub fn new(client: Client, shards: u16, id: ProducerId, remarks: Remarks) -> Self {
         let producer = client.producer_with(id, 1, 1);
         Self {
             client,
             producer,
             shards,
             tally: Tally::default(),
-            remarks: Remarks::default(),
+            remarks,
             may_overlap: false,
             new: BTreeSet::new(),
         }

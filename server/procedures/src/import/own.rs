@@ -25,7 +25,7 @@ use anabranch_core::{
 
 use super::counters::{Markers, Void, is_marked};
 use super::{Remarks, TIMEOUT};
-use crate::commands::WrongUsage;
+use crate::errors::WrongUsage;
 
 /// Treatment of an event by the import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,11 +7,10 @@ use anabranch_core::happened::ORIGIN_KEY;
 use anyhow::{Result, bail};
 use tonic::Code;
 
-use super::Args;
+use super::Options;
 use super::earlier::{EVENTS_OF_A_CALL, Earlier};
 use super::own::Own;
 use super::replay::{Checked, Step};
-use crate::commands::print::clean;
 use crate::history::Entry;
 
 /// Events that imports of exports have brought into a stream.
@@ -32,7 +31,7 @@ struct Last {
 
 /// Fails for a new line of an export that is older than an imported event of its stream. The region holds `events` events.
 pub async fn check(
-    args: &Args,
+    options: &Options,
     client: &Client,
     events: u64,
     file: &Checked,
@@ -55,7 +54,7 @@ pub async fn check(
             stream.last.retain(|_, last| last.id != id);
             stream.new.values().find(|new| has_held(&entry, new)).map_or(Ok(()), refuse)?;
         } else if !is_stored
-            && args.appends(&entry)
+            && options.appends(&entry)
             && !own.is_excluded(&entry)
             && !own.void(&entry).is_all()
             && !earlier.is_left_out(&entry)
@@ -76,7 +75,7 @@ fn refuse(Entry { line, stream, .. }: &Entry) -> Result<()> {
     bail!(
         "line {line}: is older than an event that was imported into {} before, so nothing was imported. Import the \
          parts of an export in their order, or pass --accept-older to append such lines after the newer events",
-        clean(stream)
+        stream
     )
 }
 

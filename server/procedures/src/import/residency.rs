@@ -13,11 +13,10 @@ use anyhow::{Context as _, Result, ensure};
 use super::earlier::Earlier;
 use super::own::{Fate, Own, category_of, written};
 use super::replay::{Checked, Step};
-use super::{Args, Remarks};
-use crate::commands::connect::explain;
-use crate::commands::print::clean;
-use crate::commands::residency::rules::Rules;
+use super::{Options, Remark, Remarks};
+use crate::errors::explain;
 use crate::history::Entry;
+use crate::residency::Rules;
 
 /// Adds a line to `rules` if it sets or removes one. Its regions are renamed.
 pub fn note(rules: &mut Rules, entry: &Entry, own: &Own) -> Result<(), String> {
@@ -86,7 +85,7 @@ impl Plan {
     /// With `--skip-withheld`, tells `own` the categories that are left to their holders.
     pub fn check(
         &self,
-        args: &Args,
+        options: &Options,
         file: &Checked,
         own: &mut Own,
         earlier: &Earlier,
@@ -100,16 +99,17 @@ impl Plan {
             let name = category_of(&entry).to_owned();
             let rule = self.after.covering(&name).map(|(_, holders)| holders);
             has_resident |= rule.is_some() || entry.holders.is_some();
-            if args.skip_withheld && rule.is_some_and(|holders| !holders.contains(&self.region)) {
+            if options.skip_withheld && rule.is_some_and(|holders| !holders.contains(&self.region))
+            {
                 own.excluded.insert(name.clone());
             }
             let held_in = entry.holders.as_ref().map(|old| renamed(old, own)).transpose()?;
-            if !args.widen_holders
+            if !options.widen_holders
                 && held_in.as_ref().is_some_and(|old| !self.after.confine(&name, old))
             {
                 own.confined.insert(entry.stream.clone());
             }
-            if !args.appends(&entry) || earlier.is_left_out(&entry) {
+            if !options.appends(&entry) || earlier.is_left_out(&entry) {
                 continue;
             }
             let mut step = Step::alone(entry);
@@ -119,15 +119,15 @@ impl Plan {
             }
             if first_problem.is_none() && !own.is_excluded(&step.entry) {
                 first_problem =
-                    self.problem(args, &step.entry).map(|problem| entries.bad_line(problem));
+                    self.problem(options, &step.entry).map(|problem| entries.bad_line(problem));
             }
             // Excluded lines count too: the export of their new holder may lack them.
             if let Some(holders) = held_in {
                 new.entry(name).or_default().entry(holders).or_insert((step.entry.line, 0)).1 += 1;
             }
         }
-        if !args.widen_holders {
-            self.refuse_wider(&new)?;
+        if !options.widen_holders {
+            self.refuse_wider(&new, remarks)?;
         }
         if let Some(problem) = first_problem {
             return Err(problem.into());
@@ -137,7 +137,7 @@ impl Plan {
     }
 
     /// Fails if a payload would reach a further region. Names each such category, with a rule that fits its lines.
-    fn refuse_wider(&self, new: &BTreeMap<String, Lines>) -> Result<()> {
+    fn refuse_wider(&self, new: &BTreeMap<String, Lines>, remarks: &Remarks) -> Result<()> {
         let mut fits = true;
         for (name, lines) in new {
             let wider = lines.iter().find(|(old, _)| !self.after.confine(name, old));
@@ -153,7 +153,7 @@ impl Plan {
             };
             let now = self.reach(name);
             let problem = format!("was held in {old}, and would now reach {now}; {remedy}");
-            eprintln!("error: line {line}: data: {}", clean(&problem));
+            remarks.tell(Remark::Refused { line: *line, problem });
             fits = false;
         }
         ensure!(
@@ -183,7 +183,7 @@ impl Plan {
         self.after.covering(name).map_or("all regions", |(_, holders)| holders.as_str())
     }
 
-    fn problem(&self, args: &Args, entry: &Entry) -> Option<String> {
+    fn problem(&self, options: &Options, entry: &Entry) -> Option<String> {
         let name = category_of(entry);
         let (_, holders) = self.after.covering(name)?;
         if !holders.contains(&self.region) {
@@ -192,7 +192,7 @@ impl Plan {
                 self.region
             ));
         }
-        (entry.id.is_none() && !args.hashed_ids).then(|| {
+        (entry.id.is_none() && !options.hashed_ids).then(|| {
             format!(
                 "id: is missing, and {name} is held in {holders}. The id would be a hash of the data, with which \
                  other regions could confirm a guess; give such lines ids, or pass --hashed-ids"
