@@ -26,7 +26,7 @@ impl Aggregates {
     pub(super) fn new(
         inner: impl Stream<Item = Result<ExactAggregate, ReadError>> + Send + 'static,
     ) -> Self {
-        Self { inner: inner.boxed() }
+        Self { inner: inner.fuse().boxed() }
     }
     /// Returns the next aggregate. If the future is dropped, no aggregate is lost.
     pub async fn next(&mut self) -> Option<Result<Aggregate, ReadError>> {

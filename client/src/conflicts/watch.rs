@@ -76,7 +76,7 @@ pub(super) fn feed(of: Conflicts) -> ConflictFeed {
             Err(error) => Some((Err(error), None)),
         }
     });
-    ConflictFeed { inner: inner.boxed() }
+    ConflictFeed { inner: inner.fuse().boxed() }
 }
 
 /// Feed that continues at another node when a call breaks.
