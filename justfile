@@ -88,6 +88,7 @@ bugs: (sim "--bugs" "--jobs" "1") (test-slow "planted")
 # Runs the planted bugs and the full sweep, in which every permitted pair of features and faults must meet. Takes hours.
 soak from="0" to="1000": bugs
     target/checked/anabranch-sim --corpus --seeds {{from}}..{{to}} --seconds 24 --coverage
+    target/checked/anabranch-sim --drill --seeds {{from}}..{{to}}
 
 # Runs the criterion benches of core and log, and writes the load generator's matrix into benches/suite.md.
 bench:

@@ -35,7 +35,20 @@ impl Client {
 
     /// Returns the settings of all users and roles. Each converts into a [`Change`].
     pub async fn list_access(&self) -> Result<v1::ListAccessResponse, ReadError> {
-        let request = &v1::ListAccessRequest { session_token: self.session().to_send() };
+        self.ask_for_access(false).await
+    }
+
+    /// Does as [`list_access`](Self::list_access), and adds the last change of each setting.
+    pub async fn list_access_changes(&self) -> Result<v1::ListAccessResponse, ReadError> {
+        self.ask_for_access(true).await
+    }
+
+    async fn ask_for_access(
+        &self,
+        with_changes: bool,
+    ) -> Result<v1::ListAccessResponse, ReadError> {
+        let request =
+            &v1::ListAccessRequest { session_token: self.session().to_send(), with_changes };
         let ask = |channel| async {
             AccessClient::new(channel)
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)

@@ -162,6 +162,25 @@ impl TryFrom<v1::Source> for Source {
     }
 }
 
+/// Place of an event in the append that wrote it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AppendPart {
+    /// Number of events before it in that append.
+    pub index: u64,
+    /// Retry key of the append. Only a caller with the permission `operate` gets it.
+    pub producer: Option<crate::ProducerTag>,
+}
+
+impl TryFrom<&v1::Source> for AppendPart {
+    type Error = ConvertError;
+
+    fn try_from(wire: &v1::Source) -> Result<Self, ConvertError> {
+        let producer = wire.producer.clone().map(TryInto::try_into).transpose()?;
+        Ok(Self { index: wire.index, producer })
+    }
+}
+
 /// Position of an event in the order that was read.
 pub use anabranch_proto::convert::Place;
 

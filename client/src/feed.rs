@@ -24,7 +24,7 @@ use tonic::{Request, Status, Streaming};
 use crate::call::Route;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
-use crate::event::{Event, add_sources, of_run};
+use crate::event::{AppendPart, Event, add_sources, of_run};
 use crate::failure::ReadFailure;
 use crate::nodes::Node;
 use crate::progress::{self, Mark};
@@ -129,6 +129,8 @@ pub(crate) enum Sign {
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) events: VecDeque<(Event, Option<Mark>)>,
+    /// Places of the first events in their appends, if the read asked for sources.
+    pub(crate) parts: VecDeque<AppendPart>,
     pub(crate) start: Option<Cursor>,
     pub(crate) end: Option<Cursor>,
     pub(crate) sign: Sign,
@@ -225,6 +227,7 @@ impl Feed {
                 Err(error) => Some((Err(error), None)),
             }
         })
+        .fuse()
         .boxed()
     }
 
@@ -369,14 +372,17 @@ impl Feed {
             // This release can ignore kinds of frames that it does not know.
             None => (Batch::default(), Sign::Events),
         };
+        let sources = batch.events.iter().map_while(|event| event.source.as_ref());
+        let parts = sources.map(AppendPart::try_from).collect::<Result<_, _>>()?;
         let events = self.events(batch)?;
         self.delivered += events.len() as u64;
         self.progressed |= !events.is_empty();
         self.settled();
-        match self.plan.direction {
-            Direction::Forwards => self.forwards(events, end, sign),
-            Direction::Backwards => Ok(self.backwards(events, end, sign)),
-        }
+        let frame = match self.plan.direction {
+            Direction::Forwards => self.forwards(events, end, sign)?,
+            Direction::Backwards => self.backwards(events, end, sign),
+        };
+        Ok(Frame { parts, ..frame })
     }
 
     fn events(&self, batch: Batch) -> Result<Vec<Event>, ReadError> {
@@ -424,7 +430,14 @@ impl Feed {
         sign: Sign,
     ) -> Frame {
         let region = self.route.as_ref().map(|route| route.region(&self.client).to_owned());
-        Frame { events, start, end, sign, region: region.unwrap_or_default() }
+        Frame {
+            events,
+            parts: VecDeque::new(),
+            start,
+            end,
+            sign,
+            region: region.unwrap_or_default(),
+        }
     }
 
     fn backwards(&mut self, events: Vec<Event>, end: Option<Cursor>, sign: Sign) -> Frame {

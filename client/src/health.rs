@@ -23,10 +23,8 @@ impl Client {
     }
 
     /// Returns one status for all shards of the client's own region.
-    pub(crate) async fn leaders_view(
-        &self,
-        patience: Duration,
-    ) -> Result<v1::StatusResponse, ReadError> {
+    #[doc(hidden)]
+    pub async fn leaders_view(&self, patience: Duration) -> Result<v1::StatusResponse, ReadError> {
         let ask = |channel| async move { leaders_view_at(channel).await.map(Response::new) };
         self.ask(Asking { patience, ..self.asking(false) }, ask).await
     }

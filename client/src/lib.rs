@@ -118,7 +118,7 @@ pub use connect::connect_endpoint;
 #[allow(deprecated)]
 pub use deprecated::{Conflict, Standing, Ticket};
 pub use error::{AppendError, Doubt, Malformed, ReadError};
-pub use event::{Event, IntoEvents, NewEvent, Place, Source, event};
+pub use event::{AppendPart, Event, IntoEvents, NewEvent, Place, Source, event};
 pub use give_up::{GiveUp, GivenUp};
 pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
 #[doc(hidden)]

@@ -13,7 +13,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt, ready};
 
 use crate::client::Client;
 use crate::error::ReadError;
-use crate::event::Event;
+use crate::event::{AppendPart, Event};
 use crate::feed::{Direction, Feed, Frames, Plan};
 
 /// Place where a read begins. A forward read starts with the first event at or after this place, a
@@ -164,7 +164,14 @@ impl Read {
     /// ends the read.
     pub fn events(self) -> Events {
         let frames = Feed::frames(self.client, self.plan);
-        Events { at: None, region: String::new(), pending: VecDeque::new(), frames }
+        Events {
+            at: None,
+            region: String::new(),
+            pending: VecDeque::new(),
+            parts: VecDeque::new(),
+            part: None,
+            frames,
+        }
     }
     /// Reads all events and returns them together.
     ///
@@ -198,6 +205,8 @@ pub struct Events {
     at: Option<crate::progress::Progress>,
     region: String,
     pending: VecDeque<(Event, Option<crate::progress::Mark>)>,
+    parts: VecDeque<AppendPart>,
+    part: Option<AppendPart>,
     frames: Frames,
 }
 
@@ -210,6 +219,10 @@ impl Events {
     /// answer. The revisions and regional positions of the events are valid in this region.
     pub fn region(&self) -> Option<&str> {
         Some(&*self.region).filter(|region| !region.is_empty())
+    }
+    /// Returns the place of the last delivered event in its append, if the read [asked for sources](Read::with_sources).
+    pub fn append_part(&self) -> Option<AppendPart> {
+        self.part
     }
     /// Returns the cursor after the last delivered event. [`From::Cursor`] continues there, in any
     /// region.
@@ -230,6 +243,7 @@ impl Stream for Events {
                 if let (Some(at), Some(mark)) = (&mut this.at, mark) {
                     at.delivered(&event.dot, mark);
                 }
+                this.part = this.parts.pop_front();
                 return Poll::Ready(Some(Ok(event)));
             }
             let frame = match ready!(this.frames.poll_next_unpin(task)) {
@@ -241,7 +255,7 @@ impl Stream for Events {
             if let Some(start) = frame.start.or(frame.end) {
                 this.at = Some(crate::progress::Progress::new(Some(start)));
             }
-            (this.pending, this.region) = (frame.events, frame.region);
+            (this.pending, this.parts, this.region) = (frame.events, frame.parts, frame.region);
         }
     }
 }

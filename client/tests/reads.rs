@@ -224,3 +224,14 @@ async fn a_read_leaves_an_excluded_fallback_region_but_not_its_own() {
     assert_eq!(read.collect().await.unwrap_err().withheld().unwrap(), ["eu"]);
     assert_eq!(eu.asked().len(), 2);
 }
+
+#[tokio::test]
+async fn a_read_that_has_ended_stays_ended() {
+    let node = Node::start().await;
+    node.on_read(vec![], End::Broken(Status::permission_denied("no")));
+    let mut events = client(&node).read_all().events();
+    assert!(events.next().await.unwrap().is_err());
+    for _ in 0..2 {
+        assert!(events.next().await.is_none());
+    }
+}

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::env::Seeds;
 
-const IDENTITY_FILE: &str = "identity.toml";
+pub(crate) const IDENTITY_FILE: &str = "identity.toml";
 /// Name of the file that is locked while a process uses the folder.
 pub const LOCK_FILE: &str = "lock";
 /// Folder in which a restore keeps the shards' folders until all their logs are whole.
@@ -290,7 +290,7 @@ fn lock(path: &Path, disk: &dyn Disk) -> Result<Lock, FolderError> {
     })
 }
 
-fn read(disk: &dyn Disk, file: &Path) -> io::Result<String> {
+pub(crate) fn read(disk: &dyn Disk, file: &Path) -> io::Result<String> {
     let open = disk.open(file, OpenMode::Read)?;
     let mut bytes = vec![0; usize::try_from(open.len()?).expect("the file fits in memory")];
     open.read_exact_at(0, &mut bytes)?;

@@ -5,6 +5,7 @@
 //! world only through [`Environment`].
 
 mod addresses;
+mod after_restore;
 mod backups;
 mod certificates;
 mod drain;
@@ -38,6 +39,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+pub use after_restore::AfterRestore;
 pub use certificates::Certificates;
 pub use error::StartError;
 pub use inherited::{INHERITED_OPEN, looks_inherited};
@@ -185,9 +187,14 @@ impl Node {
         };
         let folder = open_folder(&config, &environment).await?;
         let plain = environment.storage.disk(&config.data_dir);
-        let at_rest =
-            AtRest::of_node(plain, config.disk_key.as_ref(), Arc::clone(&environment.seeds))
-                .await?;
+        let at_rest = AtRest::of_node(
+            plain.clone(),
+            config.disk_key.as_ref(),
+            Arc::clone(&environment.seeds),
+        )
+        .await?;
+        let disk = at_rest.as_ref().map_or(plain, |at_rest| at_rest.disk());
+        let after_restore = AfterRestore::read(&*disk).map_err(StartError::AfterRestore)?;
         let certificates = Certificates::read(&config)?;
         certificates.watch_their_end(&config)?;
         let tls = certificates.live();
@@ -222,6 +229,7 @@ impl Node {
             seeds: Arc::clone(&environment.seeds),
             traces: traces.clone(),
         });
+        let finishing = after_restore.map(|work| work.begin(gateway.clone(), &config.region, disk));
         let coordinator = Arc::new(Coordinator::default());
         gateway.coordinate_by(Arc::clone(&coordinator) as _);
         let api = Api::new(gateway.clone());
@@ -318,6 +326,9 @@ impl Node {
         for shard in node.inner.shards.values() {
             let firing = gateway.clone().fire_timers(shard.clone());
             tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(firing));
+        }
+        if let Some(finishing) = finishing {
+            tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(finishing));
         }
         let recording = gateway.clone().record_graves();
         tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(recording));

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use crate::nemesis::Choice;
 
 /// Corpus in the repository. Each line is a run: the seed, the simulated seconds, and optionally the only
-/// features and kinds of faults to use, `plain` or `bare`. The text after `#` says what the run found.
+/// features and kinds of faults to use, `plain`, `bare` or `drill`. The text after `#` says what the run found.
 const CORPUS: &str = include_str!("../corpus.txt");
 
 /// Run to make.
@@ -35,6 +35,7 @@ impl FromStr for Job {
         for word in words {
             match word {
                 "plain" => choice.plain = true,
+                "drill" => choice.drill = true,
                 "bare" => choice.bare = true,
                 name => match name.parse() {
                     Ok(feature) => choice.features.push(feature),

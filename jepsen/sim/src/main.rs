@@ -64,6 +64,9 @@ struct Args {
     /// Leaves out all features, the operators who change regions, and the regions that lie.
     #[arg(long, conflicts_with = "feature")]
     bare: bool,
+    /// Strikes with a disaster instead of faults, and lets an operator run the real repair procedures.
+    #[arg(long, conflicts_with_all = ["only", "minimise", "coverage", "every_fault"])]
+    drill: bool,
     /// Leaves out scenes. A scene is a few faults in a fixed order that chance rarely produces.
     #[arg(long)]
     plain: bool,
@@ -143,6 +146,7 @@ fn choice(args: &Args) -> Choice {
         plain: args.plain,
         features: args.feature.clone(),
         bare: args.bare,
+        drill: args.drill,
     }
 }
 

@@ -69,6 +69,7 @@ fn add(mut all: StatusResponse, shard: StatusResponse) -> StatusResponse {
         (&mut all.remembered_bytes_max, shard.remembered_bytes_max),
         (&mut all.deleted_bytes, shard.deleted_bytes),
         (&mut all.archived_bytes, shard.archived_bytes),
+        (&mut all.overdue_timers, shard.overdue_timers),
     ] {
         *sum = sum.saturating_add(more);
     }
@@ -81,6 +82,9 @@ fn add(mut all: StatusResponse, shard: StatusResponse) -> StatusResponse {
     all.blocked_by.extend(shard.blocked_by);
     all.blocked_by.sort_unstable();
     all.blocked_by.dedup();
+    all.timer_holds.extend(shard.timer_holds);
+    all.timer_holds.sort_unstable();
+    all.timer_holds.dedup();
     for region in shard.regions.into_iter().chain(shard.outside) {
         match all
             .regions
@@ -106,6 +110,9 @@ fn add_region(all: &mut RegionStatus, one: RegionStatus, shard: u32) {
     }
     all.watermark = all.watermark.min(one.watermark);
     all.homes = all.homes.max(one.homes);
+    if let Some(receipt) = one.receipt {
+        all.receipt.get_or_insert_default().dots.extend(receipt.dots);
+    }
     all.held |= one.held;
     all.forked |= one.forked;
     // Only the leader of a shard knows its links.

@@ -79,7 +79,10 @@ impl Context {
         }
         if !new.is_empty() {
             new.append(&mut self.seqs);
-            *self = Self::of(new);
+            *self = Self { notes: self.notes.take(), ..Self::of(new) };
+        }
+        if !other.noted_stamps().is_empty() {
+            self.add_stamps(other.last_stamps());
         }
     }
     /// Returns the events that both cuts hold.
@@ -145,6 +148,16 @@ impl Context {
         }
         cut.read_stamps(carriers);
         Ok(cut)
+    }
+
+    /// Appends the context with its stamps, and without its other notes.
+    pub(crate) fn encode_stamped(&self, out: &mut Vec<u8>) {
+        if self.noted_stamps().is_empty() {
+            return self.encode(out);
+        }
+        let mut stamped = Self::sorted(self.seqs.clone());
+        stamped.add_stamps(self.last_stamps());
+        stamped.encode_scoped(out);
     }
 
     fn encode_entries(entries: &[(Origin, Seq)], out: &mut Vec<u8>) {

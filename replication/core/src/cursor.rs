@@ -169,7 +169,9 @@ impl SessionToken {
         }
         // Merging one after the other would sort once for each token.
         let seqs = tokens.iter().flat_map(Context::iter);
-        Ok(Self { context: seqs.map(|(origin, seq)| (origin.clone(), seq)).collect() })
+        let mut context: Context = seqs.map(|(origin, seq)| (origin.clone(), seq)).collect();
+        context.add_stamps(tokens.iter().flat_map(Context::last_stamps));
+        Ok(Self { context })
     }
 
     fn decode_one(reader: &mut Reader) -> Result<Context, DecodeError> {
@@ -184,10 +186,10 @@ impl SessionToken {
 
 fn encode(kind: u8, context: &Context) -> Bytes {
     // Every append encodes two tokens. This is enough unless the names of regions are long.
-    let mut out = Vec::with_capacity(8 + 48 * context.iter().count());
+    let mut out = Vec::with_capacity(64 + 48 * context.iter().count());
     out.put(&[VERSION, kind]);
     if kind == SESSION {
-        context.encode(&mut out);
+        context.encode_stamped(&mut out);
     } else {
         context.encode_scoped(&mut out);
     }
@@ -205,11 +207,7 @@ fn decode(what: &'static str, reader: &mut Reader) -> Result<(u8, Context), Deco
     let mut read = || {
         let version = reader.byte(what)?;
         let kind = reader.byte(what)?;
-        let context = if kind == SESSION {
-            Context::decode(reader)?
-        } else {
-            Context::decode_scoped(reader)?
-        };
+        let context = Context::decode_scoped(reader)?;
         let body = &all[..all.len() - reader.remaining()];
         let is_whole = reader.u16(what)? == check(body);
         Ok::<_, DecodeError>(is_whole.then_some((version, kind, context)))
@@ -394,6 +392,40 @@ mod tests {
             let bytes = crate::recorded::recorded(name, &cursor.encode());
             assert_eq!(*Cursor::decode(bytes).unwrap().scope(), scope);
         }
+    }
+
+    #[test]
+    fn a_token_keeps_the_newest_stamp_of_each_origin_and_earlier_releases_read_past_it() {
+        let stamped = |seqs: &[(&str, u64)], stamp| {
+            let mut token = token(seqs);
+            let origin = token.context.iter().next().unwrap().0.clone();
+            let term_starts = vec![TermStart { seq: Seq(3), stamp: crate::Stamp(30) }];
+            let stamp = crate::Stamp(stamp);
+            token.context.add_stamps([LastStamp { origin, seq: Seq(99), stamp, term_starts }]);
+            token
+        };
+        let stamps_of = |bytes: Bytes| {
+            let context = SessionToken::decode(bytes).unwrap().context;
+            Vec::from_iter(
+                context.last_stamps().map(|it| (it.seq.0, it.stamp.0, it.term_starts.len())),
+            )
+        };
+        let (early, late) = (stamped(&[("eu", 5)], 50), stamped(&[("eu", 9), ("us", 1)], 90));
+        let bytes = crate::recorded::recorded("token-with-stamps", &late.encode());
+        assert_eq!(Context::decode(&mut Reader::new(bytes.slice(2..))), Ok(late.context.clone()));
+        assert_eq!(stamps_of([bytes, early.encode()].concat().into()), [(9, 90, 1)]);
+
+        let mut session = early.clone();
+        session.context.merge(&cut(&[("asia", 2), ("eu", 7)]));
+        assert_eq!(stamps_of(session.encode()), [(5, 50, 1)], "it speaks for no later event");
+        session.context.merge(&late.context);
+        assert_eq!(stamps_of(session.encode()), [(9, 90, 1)]);
+
+        let origin = early.context.iter().next().unwrap().0.clone();
+        let lost = WriteLost { first: Dot { origin, seq: Seq(3) }, last: Seq(9) };
+        lost.remove_from(&mut session.context);
+        session.context.merge(&cut(&[("eu", 20)]));
+        assert_eq!(stamps_of(session.encode()), [(2, 90, 0)], "another branch follows");
     }
 
     #[test]

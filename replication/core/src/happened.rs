@@ -14,6 +14,11 @@ pub const RECOVERED_KEY: &str = "recovered-from";
 /// Metadata key for the old and the new id of a recovered event, if they differ. A space separates them.
 pub const RENAMED_KEY: &str = "recovered-ids";
 
+/// Metadata keys that a recovery adds to an event. They do not count against its limits.
+pub const RECOVERY_KEYS: [&str; 3] = [RECOVERED_KEY, RENAMED_KEY, TIME_KEY];
+/// Upper bound for the bytes of these keys and their values.
+pub const RECOVERY_BYTES: usize = 256;
+
 /// Lead of an event's own time over its stamp that counts as the skew of clocks.
 pub const SKEW_MS: u64 = 60_000;
 

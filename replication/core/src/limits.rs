@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use crate::happened::RECOVERY_KEYS;
+
 /// Limits on requests. A node enforces the defaults unless its configuration sets lower values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
@@ -41,7 +43,7 @@ impl Limits {
     ///
     /// So an append that keeps the other limits is never refused for the size of its message.
     pub fn message_bytes(&self) -> usize {
-        let event = EVENT_FRAMING + self.metadata_entries * ENTRY_FRAMING;
+        let event = EVENT_FRAMING + (self.metadata_entries + RECOVERY_KEYS.len()) * ENTRY_FRAMING;
         let expectations = self.append_streams * (self.name_bytes + EXPECTATION_FRAMING);
         // From 128 on, a length takes a second byte. At least 128 bytes follow such a length.
         let long_lengths = self.append_bytes / 32;
@@ -73,7 +75,7 @@ const RECEIPTS_BYTES: usize = 128 * crate::groups::HELD_MAX;
 const HEAD_BYTES: usize = SESSION_TOKEN_BYTES + 4 * 1024;
 
 /// Bytes of all session tokens in a request, one after the other. One token takes at most 100 bytes
-/// for each region.
+/// for each region, and about 50 more for each one that has served it.
 pub const SESSION_TOKEN_BYTES: usize = 16 * 1024;
 
 /// Entries in each list of a read's filter.
@@ -114,7 +116,8 @@ pub const BUNDLE_BYTES: usize = 1024 * 1024;
 /// Upper bound of the bytes of a bundle: one that is nearly full, and the largest append with the longest labels.
 pub const BUNDLE_BYTES_MAX: usize = {
     let Limits { append_bytes, append_events, metadata_entries, .. } = Limits::DEFAULT;
-    let event = EVENT_FRAMING + 2 * metadata_entries + crate::event::Holders::LABEL_BYTES_MAX;
+    let entries = metadata_entries + RECOVERY_KEYS.len();
+    let event = EVENT_FRAMING + 2 * entries + crate::event::Holders::LABEL_BYTES_MAX;
     let long_lengths = append_bytes / 128;
     // A stored condition is JSON, which takes up to six bytes for one.
     let condition = 7 * QUERY_BYTES;

@@ -274,6 +274,14 @@ bugs! {
     EndedTimerCancelled = "ended-timer-cancelled",
     /// A timer with a delay is due at once (law of timers).
     TimerDelayIgnored = "timer-delay-ignored",
+    /// A session token of another branch of a fork is accepted (law of repairs).
+    SessionStampIgnored = "session-stamp-ignored",
+    /// A replay brings the event of a timer back without its records (law of repairs).
+    ReplayDropsTimers = "replay-drops-timers",
+    /// A replay and a restore drop the changes that took access away (law of repairs).
+    RevocationsDropped = "revocations-dropped",
+    /// Timers fire although they are held (law of repairs).
+    TimerHoldIgnored = "timer-hold-ignored",
     /// A new leader leaves out the timers that were due before it led (law of timers).
     OverdueTimersSkipped = "overdue-timers-skipped",
     /// The next event of a stream overtakes one that has failed (law of groups).

@@ -277,8 +277,10 @@ impl WriteLost {
     pub fn remove_from(&self, seen: &mut Context) {
         let Dot { origin, seq } = &self.first;
         let kept = seen.seq(origin).min(Seq(seq.0.saturating_sub(1)));
-        *seen = seen.without(origin);
-        seen.advance(origin, kept);
+        let mut rest = seen.without(origin);
+        rest.advance(origin, kept);
+        rest.add_stamps(seen.last_stamps());
+        *seen = rest;
     }
 }
 

@@ -545,7 +545,7 @@ impl Region {
             None
             | Some(
                 Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_) | Metadata
-                | Forgotten | Savepoint | Timer | Partitions | Unknown,
+                | Forgotten | Savepoint | Timer | TimerHolds | Partitions | Unknown,
             ) => self.take_in_by_type(bundle, event),
         }
     }

@@ -38,9 +38,8 @@ pub fn shard_of(stream: &str, shards: u16) -> ShardId {
 pub fn is_of_rules(stream: &str) -> bool {
     use SystemStream::*;
     SystemStream::of(stream).is_some_and(|system| match system {
-        Definition(_) | Policy(_) | Home(_) | Residency(_) | Schema(_) | Retention | Group(_) => {
-            true
-        }
+        Definition(_) | Policy(_) | Home(_) | Residency(_) | Schema(_) | Retention | Group(_)
+        | TimerHolds => true,
         Regions | Access | Audit | Heartbeat | Topic(_) | Metadata | Forgotten | Savepoint
         | Prepared | Timer | ProtocolState | Partitions => false,
         // These declare nothing, but stored logs can have a copy in each shard.

@@ -1,6 +1,6 @@
 //! System streams: those whose name begins with `$`.
 //!
-//! Admission, apply, permissions, sharding and import each match [`SystemStream`] without a `_` arm. So a new kind
+//! Admission, apply, permissions, sharding, import and the replay of lost events each match [`SystemStream`] without a `_` arm. So a new kind
 //! does not compile until all of them have decided about it.
 
 /// Type of the event that deletes the earlier events of its stream.
@@ -52,6 +52,8 @@ pub enum SystemStream<'a> {
     Prepared,
     /// A scheduled event.
     Timer,
+    /// Holds on all timers.
+    TimerHolds,
     /// Groups and transactions of Kafka's and KurrentDB's clients, and claims to new groups and transactional ids.
     ProtocolState,
     /// A name that has no meaning to the store.
@@ -86,6 +88,7 @@ impl<'a> SystemStream<'a> {
             ("$savepoint", Some(_)) => Self::Savepoint,
             ("$prepared", Some(_)) => Self::Prepared,
             ("$timer", Some(_)) => Self::Timer,
+            ("$timers", None) => Self::TimerHolds,
             (
                 "$kafka.group" | "$kafka.home" | "$kafka.transaction" | "$kafka.staged"
                 | "$kafka.commit" | "$kafka.promised" | "$subscription" | "$owner.claim",
@@ -104,7 +107,9 @@ impl<'a> SystemStream<'a> {
                 Some(of)
             }
             Regions | Access | Audit | Heartbeat | Retention | Metadata | Forgotten | Group(_)
-            | Savepoint | Prepared | Timer | ProtocolState | Partitions | Unknown => None,
+            | Savepoint | Prepared | Timer | TimerHolds | ProtocolState | Partitions | Unknown => {
+                None
+            }
         }
     }
 }
@@ -139,6 +144,7 @@ mod tests {
             (groups::SAVEPOINT_PREFIX, "a", Savepoint),
             (prepared::PREFIX, "a/eu", Prepared),
             (crate::timer::PREFIX, "cart-1/a", Timer),
+            (crate::timer::holds::STREAM, "", TimerHolds),
             (kafka::GROUP_PREFIX, "a/eu", ProtocolState),
             (kafka::TRANSACTION_PREFIX, "a/eu", ProtocolState),
             (kafka::PROMISED_PREFIX, "a-0/eu", ProtocolState),

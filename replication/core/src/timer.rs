@@ -6,6 +6,7 @@
 //!
 //! Source: docs/adr/0055-timers.md.
 
+pub mod holds;
 #[cfg(test)]
 mod tests;
 
@@ -59,6 +60,11 @@ pub fn parts(stream: &str) -> Option<(&str, &str)> {
 #[inline]
 pub fn target_of(stream: &str) -> &str {
     parts(stream).map_or(stream, |(target, _)| target)
+}
+
+/// Returns true if clients write the records of this type. The store writes the others.
+pub fn is_of_clients(kind: &str) -> bool {
+    kind == SCHEDULED || kind == CANCELLED
 }
 
 /// Returns the due time of a record with this metadata and stamp.

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use anabranch_core::atlas::access::{self, Change, Holder, Rule, Setting, check_name};
+use anabranch_core::atlas::access::{self, Change, Rule, Setting, check_name};
 use anabranch_engine::gateway::forward::passed_on;
 use anabranch_engine::gateway::route::Ask;
 use anabranch_engine::gateway::{Append, Failed, wire};
 use anabranch_proto::convert::{refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::access_server::Access;
+use anabranch_proto::v1::list_access_response::LastChange;
 use anabranch_views::read::Target;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
@@ -68,18 +69,23 @@ impl Access for Api {
     ) -> Result<Response<v1::ListAccessResponse>, Status> {
         self.check(&request, &Rule::ADMINISTER)?;
         let shard = self.gateway.shard_of_access();
-        self.await_session(shard, request.into_inner().session_token, 0).await?;
-        let shown = |(holder, setting): (&Holder, &Setting)| {
-            let setting = if let Setting::Password(_) = setting {
-                Setting::Password(String::new())
-            } else {
-                setting.clone()
-            };
-            Change { holder: holder.clone(), setting, removed: false }.into()
+        let v1::ListAccessRequest { session_token, with_changes } = request.into_inner();
+        self.await_session(shard, session_token, 0).await?;
+        let access = shard.state().region(|region| region.access().clone());
+        let shown = |change: &Change| {
+            let mut change = change.clone();
+            if let Setting::Password(hash) = &mut change.setting {
+                hash.clear();
+            }
+            v1::AccessSetting::from(change)
         };
-        let settings = shard.state().region(|region| region.access().iter().map(shown).collect());
+        let settings = access.changes().filter(|(.., change)| !change.removed);
+        let changes = access.changes().filter(|_| with_changes).map(|(stamp, dot, change)| {
+            LastChange { setting: Some(shown(change)), dot: Some(dot.into()), stamp: stamp.0 }
+        });
         Ok(Response::new(v1::ListAccessResponse {
-            settings,
+            settings: settings.map(|(.., change)| shown(change)).collect(),
+            changes: changes.collect(),
             enabled: self.gateway.settings().access.is_some(),
         }))
     }

@@ -30,7 +30,6 @@ use super::Api;
 use super::conditions::Conditions;
 use super::elsewhere::Via;
 use super::page::page_size;
-use super::read::session_token;
 use super::refusal::{of_aggregate, write_lost};
 use super::rules::in_each;
 use reading::{Reading, wire};
@@ -225,7 +224,7 @@ impl Service for Api {
             .map_err(refusal_status)?;
         let shards = self.gateway.shards();
         let limit = page_size(request.limit)?;
-        let session = session_token(request.session_token)?.context;
+        let session = self.seen(request.session_token).await?;
         let deadline = Instant::now() + self.session_wait(request.deadline_ms);
         let definition = shards
             .first()
@@ -298,7 +297,7 @@ impl Api {
         pass.check_on(Verb::Read, &stream).map_err(refusal_status)?;
         let account = Arc::clone(&pass.account);
         let shard = self.gateway.shards().of_stream(&stream).clone();
-        let seen = session_token(request.session_token)?.context;
+        let seen = self.seen(request.session_token).await?;
         let session = seen_in(&seen, &shard).map_err(write_lost)?;
         let within = self.session_wait(request.deadline_ms);
         let mut parts = Parts::default();
@@ -339,7 +338,9 @@ async fn token(session: &Context, shards: &Shards, category: &str) -> Bytes {
         let shown = shard.aggregates().seen();
         let definitions = Target::Stream(Definition::stream_of(category));
         let targets = vec![Target::Category(category.to_owned()), definitions];
-        context.merge(&covering(shard, targets).await.meet(&shown));
+        let covered = covering(shard, targets).await;
+        context.merge(&covered.meet(&shown));
+        context.add_stamps(covered.last_stamps());
     }
     SessionToken { context }.encode()
 }

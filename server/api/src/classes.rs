@@ -327,13 +327,27 @@ impl Api {
         token: bytes::Bytes,
         deadline_ms: u32,
     ) -> Result<Context, Status> {
-        let seen = session_token(token)?.context;
+        let seen = self.seen(token).await?;
         let wanted = seen_in(&seen, shard).map_err(write_lost)?;
         let wait = self.session_wait(deadline_ms);
         let caught_up = shard.await_context(&wanted, Instant::now() + wait).await;
         caught_up.map_err(|missing| {
             not_caught_up(format!("not caught up with the session in {wait:?}"), &missing, wait)
         })?;
+        self.gateway
+            .check_session(&seen)
+            .await
+            .map_err(anabranch_proto::convert::refusal_status)?;
+        Ok(seen)
+    }
+
+    /// Returns the events of a session token, unless this region holds others in their place.
+    pub(super) async fn seen(&self, token: bytes::Bytes) -> Result<Context, Status> {
+        let seen = session_token(token)?.context;
+        self.gateway
+            .check_session(&seen)
+            .await
+            .map_err(anabranch_proto::convert::refusal_status)?;
         Ok(seen)
     }
 

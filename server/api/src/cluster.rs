@@ -10,6 +10,9 @@ use std::time::Duration;
 use anabranch_base::env::is_address;
 use anabranch_core::RegionName;
 use anabranch_core::atlas::access::Rule;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::timer::holds;
+use anabranch_engine::gateway::Call;
 use anabranch_engine::gateway::forward::{passed_on, was_forwarded};
 use anabranch_engine::gateway::route::{Ask, decoded};
 use anabranch_engine::gateway::with_margin;
@@ -159,7 +162,16 @@ impl Api {
         }
         let gossip =
             self.gateway.gossip().ok_or_else(|| not_leader("this node is starting", None))?;
-        match regions::change(shard, &gossip, &region, &goal(message)?, deadline).await {
+        let hold_timers = message.hold_timers;
+        let goal = goal(message)?;
+        // Before the change, because the successor fires overdue timers at once.
+        if hold_timers {
+            let call = Call::new(self.gateway.own_pass(), Some(within / 2)).checked().to(shard);
+            self.gateway
+                .append(call, Submission::from(holds::hold(region.as_str())).into())
+                .await?;
+        }
+        match regions::change(shard, &gossip, &region, &goal, deadline).await {
             Ok(Changed { change, was_so }) => {
                 Ok(Response::new(v1::ChangeRegionResponse { change, was_so }))
             }
@@ -185,6 +197,8 @@ impl Api {
         let deadline = Instant::now() + with_margin(within);
         let message = request.into_inner();
         let shard = self.shard_at(message.shard)?;
+        let unfinished = |_| not_leader("this node has not finished its restore", None);
+        tokio::time::timeout_at(deadline, self.gateway.restored()).await.map_err(unfinished)?;
         let leadership = shard.raft().leadership().borrow().clone();
         match leadership.leader.map(|(_, node)| node.api_address) {
             _ if leadership.mine => change_here(shard, message, deadline).await,

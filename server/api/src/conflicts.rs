@@ -202,7 +202,7 @@ impl Service for Api {
         let session = |token| seen_in(&session_token(token)?.context, shard).map_err(write_lost);
         let observed =
             if message.observed.is_empty() { None } else { Some(session(message.observed)?) };
-        let mut seen = session_token(message.session_token)?.context;
+        let mut seen = self.seen(message.session_token).await?;
         observed.iter().for_each(|observed| seen.merge(observed));
         let within = self.session_wait(message.deadline_ms);
         let wanted = seen_in(&seen, shard).map_err(write_lost)?;
@@ -297,12 +297,14 @@ impl Lists {
         if let Some(after) = all.after.as_mut().filter(|after| !shards.hold(&after.context)) {
             *after = after.moved_to(after.context.given());
         }
+        api.gateway.check_session(&all.session).await.map_err(refusal_status)?;
         if let Some(after) = &mut all.after {
             for shard in shards.of_target(&all.target) {
                 api.gateway.resume(shard, after).await.map_err(not_read)?;
                 // Events that arrive during the wait must be compared too.
                 if after.context.last_stamps().any(|last| last.origin.shard == shard.id()) {
-                    let token = SessionToken { context: after.context.clone() }.encode();
+                    let token =
+                        SessionToken { context: after.context.of_shard(shard.id()) }.encode();
                     api.await_session(shard, token, deadline_ms).await?;
                     api.gateway.resume(shard, after).await.map_err(not_read)?;
                 }

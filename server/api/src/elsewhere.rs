@@ -55,7 +55,7 @@ const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
 const REQUEST_BYTES_MAX: usize = 128 * 1024;
 pub(super) const STATUS: &str = "/anabranch.v1.Cluster/Status";
 pub(super) const LIST_STREAMS: &str = "/anabranch.v1.Events/ListStreams";
-const FINGERPRINT: &str = "/anabranch.v1.Cluster/Fingerprint";
+pub(super) const FINGERPRINT: &str = "/anabranch.v1.Cluster/Fingerprint";
 const PREPARE: &str = "/anabranch.v1.Aggregates/Prepare";
 const QUERY: &str = "/anabranch.v1.Aggregates/Query";
 /// Calls that are passed on: they have one answer, and only read. `Claim` does no more than `Fetch` anywhere.
@@ -115,7 +115,10 @@ where
             let answer = service_fn(move |request: tonic::Request<Bytes>| {
                 let api = api.clone();
                 let path = path.clone();
-                async move { api.answer_for_region(&path, request).await }
+                async move {
+                    let answer = api.answer_for_region(&path, request).await?;
+                    Ok::<_, Status>(tonic::Response::new(Outgoing::from(answer)))
+                }
             });
             let mut grpc = tonic::server::Grpc::new(Raw)
                 .max_decoding_message_size(bytes_max)
@@ -154,11 +157,11 @@ impl Api {
             .add_service(TransactionsServer::new(self.clone()))
     }
 
-    async fn answer_for_region(
+    pub(super) async fn answer_for_region(
         &self,
         path: &str,
         request: tonic::Request<Bytes>,
-    ) -> Result<tonic::Response<Outgoing>, Status> {
+    ) -> Result<Bytes, Status> {
         let told = request.metadata().get(REGION).and_then(|name| name.to_str().ok());
         let region = RegionName::new(told.unwrap_or_default())
             .map_err(|error| invalid(REGION, &error.to_string(), 0, 0))?;
@@ -183,8 +186,7 @@ impl Api {
         };
         check(&call)?;
         way.may_relay &= !via::is_resident(&self.gateway, &call, &region).map_err(withheld)?;
-        let answer = self.ask(&region, pass, call, way).await?;
-        Ok(tonic::Response::new(answer.into()))
+        self.ask(&region, pass, call, way).await
     }
 
     /// Answers a call that another region has passed here: for this region, or for a third one that the

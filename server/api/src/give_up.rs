@@ -22,9 +22,19 @@ impl Api {
         let cursor = Some(request.cursor).filter(|bytes| !bytes.is_empty()).map(Cursor::decode);
         let mut cursor =
             cursor.transpose().map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+        let of_session = self.give_up_seen(&mut session, request.missing).await?;
         let mut lost = Vec::new();
         if let Some(cursor) = &mut cursor {
             lost = self.give_up_replaced(cursor, &mut session, request.missing).await?;
+        }
+        for gone in of_session {
+            match lost.iter_mut().find(|known| known.first.origin == gone.first.origin) {
+                Some(known) => {
+                    known.first.seq = known.first.seq.min(gone.first.seq);
+                    known.last = known.last.max(gone.last);
+                }
+                None => lost.push(gone),
+            }
         }
         let mut given = session.clone();
         let mut passed = session.clone();
@@ -47,6 +57,24 @@ impl Api {
             cursor: cursor.map(|cursor| cursor.encode()).unwrap_or_default(),
             lost: lost.into_iter().map(wire).collect(),
         })
+    }
+
+    /// Removes the events from a session whose numbers now belong to others, and returns them.
+    async fn give_up_seen(
+        &self,
+        session: &mut Context,
+        missing: bool,
+    ) -> Result<Vec<WriteLost>, Status> {
+        let mut lost = Vec::new();
+        for shard in self.gateway.shards().iter() {
+            for gone in replaced_in(shard, session).await.map_err(|error| of_read(error.into()))? {
+                if missing || self.gateway.is_only_branch(shard, &gone.first.origin).await {
+                    gone.remove_from(session);
+                    lost.push(gone);
+                }
+            }
+        }
+        Ok(lost)
     }
 
     /// Removes the events from a cursor whose numbers now belong to others. Returns those that its reader was given.

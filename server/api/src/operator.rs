@@ -7,15 +7,18 @@ use std::sync::Arc;
 
 use anabranch_base::admission::Caller;
 use anabranch_base::env::Remote;
+use anabranch_engine::gateway::route::decoded;
 use anabranch_engine::gateway::{Pass, WeakGateway};
+use anabranch_proto::convert::REGION;
 use anabranch_proto::internal::backup_server::BackupServer;
-use anabranch_proto::v1;
 use anabranch_proto::v1::cluster_server::{Cluster, ClusterServer};
+use anabranch_proto::{Message, v1};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::cluster::{of_members, of_region};
+use super::elsewhere::{FINGERPRINT, STATUS};
 use super::refusal::not_leader;
 
 impl Api {
@@ -38,6 +41,9 @@ impl Cluster for Operator {
         &self,
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
+        if request.metadata().contains_key(REGION) {
+            return self.pass_on(STATUS, request).await;
+        }
         self.api()?.status(request).await
     }
 
@@ -45,6 +51,9 @@ impl Cluster for Operator {
         &self,
         mut request: Request<v1::FingerprintRequest>,
     ) -> Result<Response<v1::FingerprintResponse>, Status> {
+        if request.metadata().contains_key(REGION) {
+            return self.pass_on(FINGERPRINT, request).await;
+        }
         let (api, pass) = self.enter(&request)?;
         request.extensions_mut().insert(pass);
         api.fingerprint(request).await
@@ -84,6 +93,18 @@ impl Cluster for Operator {
 }
 
 impl Operator {
+    /// Asks the region that the request names, so that a repair can compare all regions.
+    async fn pass_on<T: Message + Default>(
+        &self,
+        path: &str,
+        mut request: Request<impl Message>,
+    ) -> Result<Response<T>, Status> {
+        let (api, pass) = self.enter(&request)?;
+        request.extensions_mut().insert(pass);
+        let request = request.map(|message| message.encode_to_vec().into());
+        decoded(api.answer_for_region(path, request).await?).map(Response::new)
+    }
+
     fn enter<T>(&self, request: &Request<T>) -> Result<(Api, Arc<Pass>), Status> {
         let api = self.api()?;
         let from = Remote::of(request.extensions()).address;

@@ -64,7 +64,7 @@ pub fn salvage<E: From<io::Error>>(
                 let shown = unless_deleted(region, |category| defined.contains(category), event);
                 events.extend(shown.map(|event| Delivered { event, global_position: None }));
             }
-            for (one, source) in events.iter().zip(sources(&events, &places, false)) {
+            for (one, source) in events.iter().zip(sources(&events, &places, true)) {
                 let Ok(payload) = plain(keys, &one.event.event) else {
                     salvaged.keyless += 1;
                     continue;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anabranch_base::utc::utc;
-use anabranch_core::atlas::members::Status as Part;
+use anabranch_core::atlas::members::{Change, Status as Part};
 use anabranch_core::import::Held;
 use anabranch_core::order::Mark;
 use anabranch_core::region::{BUCKETS, Listing, Region, Select, bucket_of};
@@ -98,6 +98,9 @@ impl Api {
             status.remembered_after_unix_ms = remembered.after.map_or(0, |stamp| stamp.unix_ms());
             status.region_changes = region.membership().change();
         });
+        let holds = shard.shown_timer_holds();
+        status.timer_holds = holds.iter().map(|(name, _)| name.to_owned()).collect();
+        status.overdue_timers = shard.overdue_timers(status.unix_ms);
         status.blocked_by = state.waited_for().iter().map(ToString::to_string).collect();
         status
     }
@@ -385,6 +388,11 @@ fn regions(
             (status.held, status.problem) = (true, problem.clone());
         }
         status.region = member.to_string();
+        let mut receipt = anabranch_core::Context::new();
+        let digests = heard.iter().filter(|digest| digest.origin.region == *member);
+        digests.for_each(|digest| receipt.merge(&digest.frontier));
+        status.receipt =
+            Some(if own == Some(member) { region.frontier() } else { &receipt }.into());
         status.watermark = region.watermark_of(member).0;
         let members = region.membership();
         let part = if own == Some(member) { region.status() } else { members.status(member) };
@@ -412,6 +420,11 @@ fn regions(
             (status.since, status.by) = (last.stamp.0, last.by.origin.region.to_string());
             status.why = last.what.why().to_owned();
             status.alone = last.alone.clone().unwrap_or_default();
+            if matches!(last.what, Change::Restore { .. }) {
+                // The stored text is a format, and names a backup also after a recovery.
+                let counts = status.alone.find(';').unwrap_or(status.alone.len());
+                status.alone.replace_range(..counts, "it was restored or recovered");
+            }
         }
         status
     };

@@ -43,6 +43,7 @@ use objects::Objects;
 use rows::Rows;
 use scanner::{Problem, Scanner};
 pub use source::Source;
+pub(crate) use source::{dot_text, parse_dot};
 use table::Table;
 
 /// Event of a history file.

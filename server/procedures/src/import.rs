@@ -16,6 +16,7 @@ mod repeats;
 mod replay;
 mod residency;
 mod send;
+mod tail;
 
 use std::collections::BTreeSet;
 use std::io::BufRead;
@@ -34,6 +35,7 @@ use anyhow::{Context, Result};
 
 use crate::history::Entry;
 use crate::input::Input;
+use crate::replay::{Listed, Summary};
 use crate::residency::Rules;
 use counters::Balances;
 use earlier::Earlier;
@@ -44,6 +46,7 @@ pub use purged::Choice as Purged;
 use repeats::Repeats;
 use replay::{Checked, Step};
 use send::{Batch, Sender};
+use tail::{Lines, find_tail};
 
 /// Longest wait for one step of an import.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -61,6 +64,7 @@ pub struct Options {
     pub widen_holders: bool,
     pub hashed_ids: bool,
     pub accept_older: bool,
+    pub repeat_deletions: bool,
     /// True if a person runs the import, who can decide about lines in doubt.
     pub is_attended: bool,
 }
@@ -78,6 +82,7 @@ impl Default for Options {
             widen_holders: false,
             hashed_ids: false,
             accept_older: false,
+            repeat_deletions: false,
             is_attended: false,
         }
     }
@@ -114,6 +119,10 @@ pub enum Remark {
     Progress { line: u64, events: u64 },
     /// The lines are appended.
     Appended,
+    /// A lost line is left out, or follows one that was. If it `is_lost`, the import fails in the end.
+    Listed { listed: Listed, is_lost: bool },
+    /// The lines that this installation had lost are replayed.
+    Replayed(Summary),
 }
 
 /// Callback for the remarks of an import.
@@ -199,7 +208,11 @@ pub async fn run(
     links.locate(client, &file).await?;
     let status = client.status().await?;
     let shards = shard_count(status.shards);
-    let remarks = Remarks { tell, has_lost: false };
+    let mut remarks = Remarks { tell, has_lost: false };
+    earlier.tail = find_tail(client, &status, &file).await?;
+    if earlier.tail.is_some() {
+        own.leave_to_replay();
+    }
     let events = status.position * u64::from(shards);
     let held = status.frontier.unwrap_or_default().try_into()?;
     earlier.note_originals(&file, &held)?;
@@ -207,6 +220,11 @@ pub async fn run(
     earlier.purged_lines = purged::lines(options, &file, &earlier)?;
     remarks.count(earlier.purged_lines.len() as u64, "lines count as events that were deleted");
     foresee::check(options, client, &file, &earlier, &remarks).await?;
+    if earlier.tail.is_some() {
+        let lost = std::mem::take(&mut rules);
+        let plan = residency::Plan::new(client, here.parse()?, &held, &lost, &remarks).await?;
+        plan.set_again(client, &mut remarks).await?;
+    }
     let plan = residency::Plan::new(client, here.parse()?, &held, &rules, &remarks).await?;
     let has_rules = has_holders || plan.has_rules;
     if has_rules && plan.check(options, &file, &mut own, &earlier, &remarks)? {
@@ -225,7 +243,7 @@ pub async fn run(
     Ok(Imported { tally: sender.tally, has_lost: sender.remarks.has_lost, stopped })
 }
 
-/// Runs the steps of an import. Homes come last: until then, this region may append to every stream.
+/// Runs the steps of an import. Another installation's homes come last: until then, this region may append to every stream.
 async fn import(
     options: &Options,
     client: &Client,
@@ -235,7 +253,13 @@ async fn import(
     earlier: &Earlier,
     sender: &mut Sender,
 ) -> Result<()> {
-    let unsure = append_events(options, file, own, links, earlier, sender).await?;
+    let mut lost = None;
+    if let Some(tail) = &earlier.tail {
+        // A timer needs its home.
+        own.declare_homes(client, &mut sender.remarks).await;
+        lost = Some(Lines::begin(client, tail, file, options, &mut sender.remarks).await?);
+    }
+    let unsure = append_events(options, file, own, links, earlier, lost, sender).await?;
     let is_wanted = |line: &&Entry| options.wants_region(line) && !own.is_excluded(line);
     for schema in own.schemas().filter(is_wanted) {
         sender.send_alone(Step::alone(schema.clone())).await?;
@@ -245,6 +269,9 @@ async fn import(
     }
     aggregates::correct(client, file, own, &unsure, &mut sender.remarks).await?;
     own.settle(client, &mut sender.remarks).await;
+    if earlier.tail.is_none() {
+        own.declare_homes(client, &mut sender.remarks).await;
+    }
     Ok(())
 }
 
@@ -262,9 +289,11 @@ fn check(entry: &Entry) -> Result<(), String> {
 
 impl Options {
     fn appends(&self, entry: &Entry) -> bool {
-        entry.line >= self.from_line
-            && self.wants_region(entry)
-            && Fate::of(entry) == Fate::Appended
+        self.wants(entry) && Fate::of(entry) == Fate::Appended
+    }
+
+    fn wants(&self, entry: &Entry) -> bool {
+        entry.line >= self.from_line && self.wants_region(entry)
     }
 
     fn wants_region(&self, entry: &Entry) -> bool {
@@ -279,6 +308,7 @@ async fn append_events(
     own: &Own,
     links: &Links,
     earlier: &Earlier,
+    mut lost: Option<Lines<'_>>,
     sender: &mut Sender,
 ) -> Result<BTreeSet<String>> {
     sender.remarks.tell(Remark::Begun { entries: file.entries });
@@ -291,7 +321,9 @@ async fn append_events(
     let mut balances = Balances::default();
     while let Some(mut step) = replay.step()? {
         let fate = Fate::of(&step.entry);
+        let other_id = step.has_twin.then_some(step.id);
         earlier.recall(&mut step);
+        let is_lost = earlier.is_lost(&step.entry);
         let void = own.void(&step.entry);
         if void.is_all() {
             replay.leave_out(&step);
@@ -299,7 +331,7 @@ async fn append_events(
             continue;
         }
         let is_excluded = own.is_excluded(&step.entry);
-        let is_left_out = is_excluded || earlier.is_left_out(&step.entry);
+        let is_left_out = !is_lost && (is_excluded || earlier.is_left_out(&step.entry));
         let may_differ = !is_left_out
             && (own::carry(&mut step.entry) || step.is_concurrent || step.entry.is_forgotten());
         let has_aggregate = own.definition(category(&step.entry.stream)).is_some();
@@ -317,6 +349,13 @@ async fn append_events(
         }
         match fate {
             _ if entry.line < options.from_line => {}
+            _ if is_lost && options.wants_region(entry) && !step.is_retry => {
+                sender.send(std::mem::take(&mut batch), sender.tally.last_line).await?;
+                conflicts += u64::from(step.is_concurrent && fate == Fate::Appended);
+                links.carry(&mut step.entry, &mut sender.remarks);
+                let lost = lost.as_mut().expect("a tail has its replay");
+                lost.push(step.entry, other_id, &mut sender.tally, &mut sender.remarks).await?;
+            }
             Fate::Schema
             | Fate::Progress
             | Fate::Rule
@@ -342,6 +381,10 @@ async fn append_events(
             let events = sender.tally.added + sender.tally.known;
             sender.remarks.tell(Remark::Progress { line: replay.line_done(), events });
         }
+    }
+    if let Some(lost) = lost {
+        let incomplete = lost.finish(&mut sender.tally, &mut sender.remarks).await?;
+        unsure.retain(|stream| !incomplete.contains(stream));
     }
     sender.send(batch, replay.line_done()).await?;
     sender.remarks.tell(Remark::Appended);

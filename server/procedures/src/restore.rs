@@ -1,18 +1,23 @@
 //! Makes the data directory of a new node from a backup (docs/adr/0025-backups.md).
 
 mod keys;
+mod later;
 mod needed;
 
-use anabranch_backup::{Error, Manifest, Owner, Place, check_continues};
-use anabranch_core::{NodeId, Stamp};
+use anabranch_backup::{Error, Manifest, Owner, Place, check_continues, command_in};
+use anabranch_core::{Command, NodeId, Stamp};
 use anabranch_server::config::ValidConfig;
-use anabranch_server::node::{Copied, Environment, Filled, Restore, RestoreError, Scope};
+use anabranch_server::node::{
+    AfterRestore, Copied, Environment, Filled, Restore, RestoreError, Scope,
+};
+use anabranch_server::shard::snapshot::commands_in;
 use anabranch_server::utc::utc;
 use anyhow::{Context, Result, anyhow, ensure};
 
 pub use self::keys::SavedKeys;
 pub use self::needed::Needed;
 use crate::region::{Region, RemoteLog};
+use crate::replay::access::{LostChange, Settings};
 
 /// Time by which the clock of a node may have been ahead of this machine's.
 const SKEW_MS: u64 = 60_000;
@@ -26,9 +31,25 @@ pub struct Order {
     pub until_ms: Option<u64>,
     /// True if the operator accepts the loss of resident payloads.
     pub lose_payloads: bool,
+    /// True if timers wait until the lost events are imported.
+    pub hold_timers: bool,
     pub keys: Option<SavedKeys>,
     /// Region that the node is to join, for [`Scope::Node`].
     pub running: Option<Region>,
+}
+
+impl Order {
+    /// Describes what is restored. Two orders with the same text make the same data directory.
+    pub fn describe(&self) -> String {
+        let until = self.until_ms.map(|ms| format!(" until {}", utc(ms))).unwrap_or_default();
+        let held = if self.hold_timers { ", with timers held" } else { "" };
+        let part = match self.scope {
+            Scope::Node => "a node",
+            Scope::Region => "the region",
+            Scope::Installation => "the installation",
+        };
+        format!("restore {part} from {}{until}{held}", self.address)
+    }
 }
 
 /// Step of a restore.
@@ -36,34 +57,58 @@ pub struct Order {
 pub enum Step<'a> {
     /// The restore goes on without these resident payloads.
     LacksPayloads(&'a str),
+    /// A change of access came after the restored time.
+    Access(&'a LostChange),
+    /// The later changes of access could not all be read.
+    LacksChanges(&'a anyhow::Error),
     /// The log is restored up to the stamp `newest`. `keyless` names the subjects whose keys are missing.
     Restored { owner: &'a Owner, newest: Stamp, keyless: &'a str },
     /// The data directory has this number of keys.
     Keys(usize),
 }
 
-/// Restores the data directory of `config`.
+/// Restores the data directory of `config`. Can be repeated until a node has started there.
 pub async fn run(
     config: ValidConfig,
     order: &Order,
     environment: Environment,
     tell: &dyn Fn(Step<'_>),
 ) -> Result<()> {
-    let Order { scope, address, keys, .. } = order;
-    let owner = Owner { cluster: config.cluster().to_owned(), region: config.region().clone() };
     let data_dir = config.data_dir().to_owned();
+    let finished = Restore::finished(&config, &environment).await;
+    if finished.is_none_or(|finished| finished.from != order.describe()) {
+        restore_log(config, order, environment, tell).await?;
+    }
+    if let Some(keys) = &order.keys {
+        let count = keys.restore(&data_dir).await.context(
+            "the log is restored, but not all keys; run `anabranch keys restore` before you start the node",
+        )?;
+        tell(Step::Keys(count));
+    }
+    Ok(())
+}
+
+async fn restore_log(
+    config: ValidConfig,
+    order: &Order,
+    environment: Environment,
+    tell: &dyn Fn(Step<'_>),
+) -> Result<()> {
+    let Order { scope, address, keys, hold_timers, .. } = order;
+    let owner = Owner { cluster: config.cluster().to_owned(), region: config.region().clone() };
     let until_ms = order.until_ms.unwrap_or(u64::MAX);
     let place = environment.storage.backups(address)?;
     let backups = backups(&place, &config, &owner, order).await?;
     let clock = environment.clock.clone();
     let mut restore = Restore::begin(config, *scope, environment).await?;
     let needed = Needed::default();
-    let note = |copied: Copied<'_>| match copied {
-        Copied::Snapshot(chunk) => needed.note_snapshot(chunk.clone()),
-        Copied::Records(records) => {
-            needed.note(records);
-            Ok(())
+    let mut access = Settings::default();
+    let note = |copied: Copied<'_>| {
+        for command in commands(copied)? {
+            needed.note_command(&command);
+            access.take_command(&command);
         }
+        Ok(())
     };
     let Filled { newest, left_out } = restore.fill(&backups, until_ms, note).await?;
     if let Some(first) = left_out {
@@ -87,15 +132,27 @@ pub async fn run(
     if let Some(keys) = keys {
         keys.check(&needed).await.with_context(refused)?;
     }
-    restore.finish().await?;
-    tell(Step::Restored { owner: &owner, newest, keyless: &needed.subjects(Needed::NAMED) });
-    if let Some(keys) = keys {
-        let count = keys.restore(&data_dir).await.context(
-            "the log is restored, but not all keys; run `anabranch keys restore` before you start the node",
-        )?;
-        tell(Step::Keys(count));
+    let mut changes = Vec::new();
+    if order.until_ms.is_some() && *scope == Scope::Installation && !access.is_empty() {
+        let (later, error) = later::access(&place).await;
+        error.iter().for_each(|error| tell(Step::LacksChanges(error)));
+        for change in access.lacks(&later) {
+            tell(Step::Access(&change));
+            changes.extend(change.remedy());
+        }
     }
+    restore
+        .finish(&AfterRestore { from: order.describe(), hold_timers: *hold_timers, changes })
+        .await?;
+    tell(Step::Restored { owner: &owner, newest, keyless: &needed.subjects(Needed::NAMED) });
     Ok(())
+}
+
+fn commands(copied: Copied<'_>) -> Result<Vec<Command>> {
+    Ok(match copied {
+        Copied::Snapshot(chunk) => commands_in(chunk.clone())?,
+        Copied::Records(records) => records.iter().filter_map(command_in).collect(),
+    })
 }
 
 /// Returns the place and the manifest of each shard's backup.

@@ -15,6 +15,8 @@ use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
 
 use crate::errors::answered;
+use crate::region::Region;
+use crate::steps::ATTEMPT;
 
 /// Pause between two comparisons while regions catch up with each other.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -118,6 +120,35 @@ pub async fn run(asked: &[Asked], shards: u32, wait: Duration) -> Result<Report>
     let reports =
         try_join_all((0..shards).map(|shard| compare_shard(asked, shard, deadline))).await?;
     Ok(reports.into_iter().reduce(Report::and).expect("there is a shard"))
+}
+
+/// Compares the nodes of a region with each other and with all other members, through their Raft ports.
+/// Returns `None` if there is only one node.
+pub async fn through(region: &Region) -> Result<Option<Report>> {
+    let (leader, status) = region.leader(0).await?;
+    let mut asked = Vec::new();
+    for node in &status.nodes {
+        let endpoint = region.address_of(node.node)?;
+        asked.push(Asked {
+            cluster: region.connect(&endpoint, ATTEMPT).await?,
+            endpoint,
+            region: None,
+        });
+    }
+    let others =
+        status.regions.iter().filter(|other| other.region != status.region && !other.parked);
+    for other in others {
+        let cluster = region.connect(&leader, ATTEMPT).await?;
+        asked.push(Asked {
+            endpoint: leader.clone(),
+            cluster,
+            region: Some(other.region.parse()?),
+        });
+    }
+    if asked.len() < 2 {
+        return Ok(None);
+    }
+    run(&asked, region.shards.into(), ATTEMPT / 3).await.map(Some)
 }
 
 async fn compare_shard(asked: &[Asked], shard: u32, deadline: Instant) -> Result<Report> {

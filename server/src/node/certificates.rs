@@ -50,7 +50,7 @@ impl Certificates {
         Ok(Self(identity))
     }
 
-    pub(super) fn live(self) -> LiveTls {
+    pub fn live(self) -> LiveTls {
         self.0.into()
     }
 

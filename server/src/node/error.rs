@@ -10,6 +10,9 @@ use crate::shard;
 /// Reason why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    /// The file that a restore has left cannot be read.
+    #[error("failed to read the file after-restore in the data directory")]
+    AfterRestore(#[source] std::io::Error),
     /// Spans cannot be sent.
     #[error("failed to set up traces; check the variables OTEL_…")]
     Traces(#[from] crate::traces::ExportError),

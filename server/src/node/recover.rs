@@ -12,7 +12,7 @@ use anabranch_log::{Log, RecordId};
 
 use super::restore::take_over;
 use super::stopped::Stopped;
-use super::{Environment, RestoreError, Scope, StartError, shard_config};
+use super::{AfterRestore, Environment, RestoreError, Scope, StartError, shard_config};
 use crate::config::ValidConfig;
 use crate::env::Seeds;
 use crate::raft::restore::{cancel_debt, commit_through, committed_index, purge_through};
@@ -125,8 +125,16 @@ impl Survivor {
     /// [`RecoverError::Log`].
     /// # Panics
     /// With [`Scope::Node`], which begins no new incarnation.
-    pub async fn recover(self, scope: Scope) -> Result<(), RecoverError> {
+    pub async fn recover(self, scope: Scope, hold_timers: bool) -> Result<(), RecoverError> {
         scope.check_peers(&self.config)?;
+        if hold_timers {
+            let disk = &*self.stopped.disk;
+            let write = || {
+                AfterRestore { hold_timers, ..AfterRestore::read(disk)?.unwrap_or_default() }
+                    .write(disk)
+            };
+            write().map_err(RestoreError::from)?;
+        }
         for (log, end) in &self.logs {
             let take_over = scope.incarnation(&*self.seeds).map(|it| take_over(&self.config, it));
             assert!(take_over.is_some(), "only a region or an installation is recovered");

@@ -1,7 +1,7 @@
 //! Makes a data folder from the entries of a backup (docs/adr/0025-backups.md).
 //!
 //! The log grows under another name, and is renamed when it is whole. A restore that fails removes what it
-//! wrote. One that is killed leaves that name, and no node starts beside it.
+//! wrote. One that is killed leaves that name. No node starts beside it, and the next restore removes it.
 
 mod fill;
 
@@ -18,15 +18,21 @@ use anabranch_log::store::FirstParts;
 use anabranch_log::{Log, LogError, LogOptions, OpenError, Record, RecordKind};
 use tokio::sync::oneshot;
 
+use super::after_restore::{self, AfterRestore};
+use super::stopped::Stopped;
 use super::{Environment, open_archive, shard_config};
 use crate::config::ValidConfig;
 use crate::env::{Seeds, Storage};
-use crate::identity::{DataFolder, FolderError, UNFINISHED};
+use crate::identity::{DataFolder, FolderError, IDENTITY_FILE, LOCK_FILE, UNFINISHED};
 use crate::keys::at_rest::{self, AtRest, AtRestError};
 use crate::raft::restore::{TakeOver, commit_all, nodes_in};
 use crate::shard::ShardConfig;
 use crate::shard::snapshot::{Filling, SnapshotError};
 pub use fill::{Copied, Filled};
+
+/// Files that a restore writes besides the identity and the logs.
+const BESIDE_LOGS: [&str; 4] =
+    [at_rest::FILE, at_rest::NEW_FILE, after_restore::FILE, after_restore::NEW_FILE];
 
 /// Part of an installation that is restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -164,6 +170,7 @@ impl Restore {
     ) -> Result<Self, RestoreError> {
         let Environment { seeds, storage, .. } = environment;
         let disk = storage.disk(&config.data_dir);
+        remove_unfinished(&*disk)?;
         check(&config, &*disk, scope)?;
         let folder = DataFolder::open(&config.data_dir, disk.clone(), &config.owner(), &*seeds)?;
         let mut claim =
@@ -190,6 +197,13 @@ impl Restore {
             written: None,
             claim,
         })
+    }
+
+    /// Returns what a finished restore has left in the data folder, if no node has started there since.
+    pub async fn finished(config: &ValidConfig, environment: &Environment) -> Option<AfterRestore> {
+        let names = environment.storage.disk(&config.data_dir).list(Path::new("")).ok()?;
+        names.iter().find(|name| *name == after_restore::FILE)?;
+        AfterRestore::read(&*Stopped::open(config, environment).await.ok()?.disk).ok()?
     }
 
     /// Ends the log of a shard, and begins that of the next one.
@@ -255,9 +269,10 @@ impl Restore {
     }
 
     /// Ends the log of the last shard, and makes the folder durable. A node can start with it then.
-    pub async fn finish(mut self) -> Result<(), RestoreError> {
+    pub async fn finish(mut self, after: &AfterRestore) -> Result<(), RestoreError> {
         assert_eq!(self.shard.0 + 1, self.config.shards, "every shard is restored");
         self.end_log().await?;
+        after.write(&*self.disk)?;
         let disk = Arc::clone(&self.claim.disk);
         // From here on, a node finds the identity of a shard whose log is missing, and does not start.
         self.claim.is_kept = true;
@@ -311,11 +326,26 @@ impl Drop for Claim {
                 let _ = FirstParts::remove(&*archive.store, life);
             }
         }
-        for file in [at_rest::FILE, at_rest::NEW_FILE] {
+        for file in BESIDE_LOGS {
             let _ = self.disk.remove(Path::new(file));
         }
         let _ = self.folder.disown();
     }
+}
+
+/// Empties a folder that holds only the remains of a restore that was killed.
+fn remove_unfinished(disk: &dyn Disk) -> io::Result<()> {
+    let own = BESIDE_LOGS.into_iter().chain([IDENTITY_FILE, UNFINISHED, LOCK_FILE]);
+    let names = disk.list(Path::new("")).unwrap_or_default();
+    let has = |name: &str| names.iter().any(|found| found == name);
+    let is_own = |name: &String| name == "lost+found" || own.clone().any(|own| own == name);
+    if !has(UNFINISHED) || !names.iter().all(is_own) {
+        return Ok(());
+    }
+    // A restore that still runs keeps its files, and the caller finds that the folder is not empty.
+    let Ok(_lock) = disk.lock(Path::new(LOCK_FILE)) else { return Ok(()) };
+    own.filter(|name| has(name) || *name == LOCK_FILE)
+        .try_for_each(|name| remove_all(disk, Path::new(name)))
 }
 
 /// Removes a file, or a folder with all that it holds.

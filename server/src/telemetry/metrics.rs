@@ -131,7 +131,8 @@ impl Page {
     pub(super) fn group_parked(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("group_parked_events", "Events that a consumer group has parked", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
     }
-    pub(super) fn timers(&mut self, waiting: u64, overdue: Duration) {
+    pub(super) fn timers(&mut self, waiting: u64, overdue: Duration, held: Duration) {
+        self.gauge("timers_held_seconds", "Age of the oldest hold on timers; 0 if they are not held", [([], held.as_secs_f64())]);
         self.gauge("timers_waiting", "Timers of all regions that have not fired yet", [([], waiting)]);
         self.gauge("timers_overdue_seconds", "Time since the earliest of these timers was due; 0 if none is due", [([], overdue.as_secs_f64())])
     }

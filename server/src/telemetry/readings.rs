@@ -195,7 +195,12 @@ impl Readings {
         self.groups(page, shard, leads);
         let timers = *shard.timers().summary().borrow();
         let overdue_ms = timers.first_due_ms.map(|due| self.0.clock.unix_ms().saturating_sub(due));
-        page.timers(timers.waiting, Duration::from_millis(overdue_ms.unwrap_or(0)));
+        let (_, holds) = shard.known_timer_holds();
+        let held_ms =
+            holds.iter().map(|(_, since)| self.0.clock.unix_ms().saturating_sub(since.unix_ms()));
+        let [overdue, held] =
+            [overdue_ms, held_ms.max()].map(|ms| Duration::from_millis(ms.unwrap_or(0)));
+        page.timers(timers.waiting, overdue, held);
         page.leader(leads);
         page.elections(status.term);
         let followers = status.nodes.iter().filter(|_| leads);

@@ -1,7 +1,6 @@
 //! Whole cluster in one thread: hosts, links, disks and clocks, and the faults that can be done to them.
 
 mod cramped;
-mod restore;
 mod search;
 mod seat;
 mod shape;
@@ -25,16 +24,18 @@ use anyhow::Context;
 use parking_lot::Mutex;
 use turmoil::{Builder, Sim};
 
-pub use restore::BACKUPS;
 pub use seat::{Certificates, Order, Seat};
 pub use shape::{NodeAt, Shape, region_name};
 pub use sites::{SimSites, tls};
 
 use crate::journal::Journal;
 use crate::world::{Conditions, DiskPace, Gate, SimBackups, SimStorage, Weather, clock, seeds};
-use restore::{SAVED_KEYS, master_keys};
-use seat::SeatParts;
+use seat::{SeatParts, master_keys};
 
+/// Address of the backups.
+pub const BACKUPS: &str = "/backups";
+/// Address of the keys of subjects.
+const SAVED_KEYS: &str = "s3://keys";
 /// Time between two scrubs. A bit may flip while the node runs, and has to be repaired before the run ends.
 const SCRUB_EVERY: Span = Span::millis(10_000);
 /// Port where every node serves its clients.
@@ -132,12 +133,20 @@ impl Cluster {
 
     fn configure(&self) -> anyhow::Result<()> {
         for seat in self.seats.iter().flatten() {
-            let config = self.config(seat.at).validate();
-            let config = config.with_context(|| format!("configure {}", seat.at))?;
-            let config = config.with_master_key(self.shape.forgets.then(|| master_keys(1)));
-            seat.configure(config.remembering(self.shape.remembered));
+            self.reconfigure(seat.at, self.config(seat.at))?;
             seat.sites.get_or_init(|| self.sites(&BTreeSet::new()));
         }
+        Ok(())
+    }
+
+    /// Sets the configuration for the next start of a node.
+    ///
+    /// # Errors
+    /// It is not valid.
+    pub fn reconfigure(&self, at: NodeAt, config: Config) -> anyhow::Result<()> {
+        let config = config.validate().with_context(|| format!("configure {at}"))?;
+        let config = config.with_master_key(self.shape.forgets.then(|| master_keys(1)));
+        self.seat(at).configure(config.remembering(self.shape.remembered));
         Ok(())
     }
 
@@ -248,12 +257,12 @@ impl Cluster {
         self.set_distances();
     }
 
-    /// Adds the host that reads everything at the end. It is close to all regions.
-    pub fn judge_host<F>(&mut self, program: F)
+    /// Adds a host that is close to all regions, such as the one that reads everything at the end.
+    pub fn near_host<F>(&mut self, name: &str, program: F)
     where
         F: Future<Output = turmoil::Result> + 'static,
     {
-        self.sim.client("judge", program);
+        self.sim.client(name, program);
     }
 
     /// Simulates one step. Returns true once all clients and the judge have ended.

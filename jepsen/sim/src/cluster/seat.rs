@@ -12,9 +12,10 @@ use anabranch_core::retention::Deleted;
 use anabranch_core::signing::Insecure;
 use anabranch_core::{Format, RegionName};
 use anabranch_history::checks::residency::marks::{Medium, Sightings};
+use anabranch_procedures::restore::{self, SavedKeys};
 use anabranch_server::config::ValidConfig;
-use anabranch_server::env::Ed25519;
-use anabranch_server::keys::Sizes;
+use anabranch_server::env::{Ed25519, Storage};
+use anabranch_server::keys::{FILE, Master, Sizes};
 use anabranch_server::node::{Environment, Node, Scope, Survivor};
 use anabranch_server::regions::Goal;
 use anabranch_server::shard::Shard;
@@ -23,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::shape::{NodeAt, region_name};
-use super::{SimSites, cramped, restore};
+use super::{BACKUPS, SAVED_KEYS, SimSites, cramped};
 use crate::journal::Journal;
 use crate::world::{Gate, SimClock, SimNet, SimSeeds, SimStorage, Weather, seeds, udp};
 pub use operator::Order;
@@ -272,7 +273,10 @@ impl Seat {
         let Some(scope) = self.sitting.lock().restores else { return Ok(()) };
         let Some((config, life)) = self.begin() else { return Ok(()) };
         self.storage.lose();
-        if restore::restore(config, scope, self.environment(life)).await? {
+        let place = self.storage.backups(&format!("{BACKUPS}/{}", config.region()))?;
+        if !place.restorable().await?.is_empty() {
+            let order = self.order_to_restore(scope, life).await?;
+            restore::run(config, &order, self.environment(life), &|_| {}).await?;
             self.journal.note(format!("{} is restored as {scope:?}", self.at));
             self.sitting.lock().restored = Some(scope);
         }
@@ -280,11 +284,34 @@ impl Seat {
         Ok(())
     }
 
+    /// Returns the order to restore the region's scheduled backup, with the keys that are saved.
+    pub async fn order_to_restore(
+        &self,
+        scope: Scope,
+        life: u32,
+    ) -> anyhow::Result<restore::Order> {
+        let region = region_name(self.at.0);
+        let saved = format!("{SAVED_KEYS}/{region}");
+        let has_keys = self.storage.backups(&saved)?.version(FILE).await?.is_some();
+        let file = PathBuf::from(format!("{saved}/{FILE}"));
+        let keys = has_keys
+            .then(|| SavedKeys::at(&file, master_keys(life), Sizes::TINY, self.environment(life)));
+        Ok(restore::Order {
+            scope,
+            address: format!("{BACKUPS}/{region}"),
+            until_ms: None,
+            lose_payloads: true,
+            hold_timers: false,
+            keys: keys.transpose()?,
+            running: None,
+        })
+    }
+
     /// Does what `anabranch recover` does. No process may run here.
     pub async fn recover(self: Arc<Self>, scope: Scope) -> anyhow::Result<()> {
         let (config, life) = self.begin().expect("the node is configured");
         let survivor = Survivor::open(config, &self.environment(life)).await?;
-        Ok(survivor.recover(scope).await?)
+        Ok(survivor.recover(scope, false).await?)
     }
 
     /// Begins a life, and returns its configuration and its number. `None` if nothing may run here.
@@ -298,7 +325,7 @@ impl Seat {
             config = config.with_log(cramped::draw(seeds::rng(self.seed, &purpose), self.purges));
         }
         if self.forgets {
-            config = config.with_master_key(Some(super::restore::master_keys(sitting.lives)));
+            config = config.with_master_key(Some(master_keys(sitting.lives)));
             // With the usual sizes, the few keys of a run stay in memory, and in one part.
             let is_tiny = self.is_cramped || self.seed.is_multiple_of(2);
             config = config.with_key_sizes(if is_tiny { Sizes::TINY } else { Sizes::default() });
@@ -346,6 +373,12 @@ impl Seat {
             }),
         }
     }
+}
+
+/// Returns the master keys of a node's life. Each life rotates to the other one.
+pub(super) fn master_keys(life: u32) -> Master {
+    let [first, second] = if life % 2 == 1 { [7, 8] } else { [8, 7] };
+    Master::from([first; 32]).or([second; 32].into())
 }
 
 /// Files with the nodes' certificates. They are the same in every run, so that every run sends the same

@@ -31,6 +31,8 @@ pub struct Choice {
     pub features: Vec<Feature>,
     /// True for a run without features, operators and lies.
     pub bare: bool,
+    /// True for a run in which a disaster strikes instead of faults, and an operator repairs it.
+    pub drill: bool,
 }
 
 impl Choice {
@@ -50,7 +52,7 @@ impl Choice {
     pub fn arguments(&self) -> Vec<String> {
         let only = self.only.iter().map(|kind| format!("--only={}", kind.slug()));
         let features = self.features.iter().map(|feature| format!("--feature={}", feature.name()));
-        let switches = [("--plain", self.plain), ("--bare", self.bare)];
+        let switches = [("--plain", self.plain), ("--bare", self.bare), ("--drill", self.drill)];
         let switches =
             switches.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| name.into());
         only.chain(features).chain(switches).collect()

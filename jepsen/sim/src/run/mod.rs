@@ -2,6 +2,7 @@
 
 mod backups;
 mod conditions;
+mod drill;
 mod fork;
 mod guarded;
 mod hosts;
@@ -161,7 +162,8 @@ impl std::error::Error for Panicked {}
 /// nothing is known about the laws.
 pub fn run(settings: &Settings) -> anyhow::Result<Findings> {
     panics::watch();
-    let ran = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run_to_the_end(settings)));
+    let run = if settings.choice.drill { drill::run } else { run_to_the_end };
+    let ran = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(settings)));
     ran.unwrap_or_else(|_| {
         let words = panics::take().into_iter().next().unwrap_or_default();
         Err(Panicked { words }.into())
@@ -238,7 +240,7 @@ impl Run {
             cluster.client_host(home, clients);
         }
         let judge = hosts::judge(settings.seed, settings.patience, stages, shared.clone());
-        cluster.judge_host(judge);
+        cluster.near_host("judge", judge);
         Self {
             settings: settings.clone(),
             features,

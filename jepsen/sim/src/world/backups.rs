@@ -32,7 +32,7 @@ impl SimBackups {
         if self.is_down.load(Ordering::Relaxed) {
             return Err(Error::Folder(address.into(), io::ErrorKind::NotConnected.into()));
         }
-        Ok(self.root.child(address))
+        Ok(self.root.child(&address.replace("://", "/")))
     }
 
     /// Makes the store fail, or work again.

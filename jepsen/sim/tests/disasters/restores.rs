@@ -57,7 +57,7 @@ impl Trial {
                     }
                 }
             }
-            restore.finish().await.unwrap();
+            restore.finish(&Default::default()).await.unwrap();
             Some(())
         });
         restoring.expect("the restore ends in time");

@@ -1,4 +1,4 @@
-//! The stamps by which a region recognises the events of a cursor.
+//! The stamps by which a region recognises the events of a cursor or a session token.
 //!
 //! After an unnoticed rollback, new events get the numbers of lost ones. Their stamps are later, so a cursor notes the last
 //! stamp of the region that made it (docs/adr/0047-given-events.md). A cursor that has the new events may meet the old ones,
@@ -59,6 +59,23 @@ impl Context {
         let stamps = Vec::from_iter(stamps);
         if self.notes.is_some() || !stamps.is_empty() {
             self.notes.get_or_insert_default().stamps = stamps;
+        }
+    }
+
+    /// Adds stamps for the events that the context has now. Of two for one origin, the one for more events stays.
+    pub fn add_stamps(&mut self, stamps: impl IntoIterator<Item = LastStamp>) {
+        for mut last in stamps {
+            last.seq = last.seq.min(self.seq(&last.origin));
+            last.term_starts.retain(|start| start.seq <= last.seq);
+            if last.seq == Seq(0) {
+                continue;
+            }
+            let noted = &mut self.notes.get_or_insert_default().stamps;
+            match noted.iter_mut().find(|known| known.origin == last.origin) {
+                Some(known) if known.seq < last.seq => *known = last,
+                Some(_) => {}
+                None => noted.push(last),
+            }
         }
     }
 

@@ -152,7 +152,7 @@ impl Overlay {
             | Some(
                 Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_)
                 | Topic(_) | Partitions | Retention | Metadata | Forgotten | Savepoint | Prepared
-                | Timer | ProtocolState | Unknown,
+                | Timer | TimerHolds | ProtocolState | Unknown,
             ) => self.note_by_type(region, dot, event, way),
         }
     }
@@ -239,7 +239,7 @@ impl Sequencer {
             | Some(
                 Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_)
                 | Topic(_) | Partitions | Retention | Metadata | Forgotten | Savepoint | Prepared
-                | Timer | ProtocolState | Residency(_) | Unknown,
+                | Timer | TimerHolds | ProtocolState | Residency(_) | Unknown,
             ) => self.passes_rights(event),
         }
     }

@@ -76,7 +76,7 @@ fn check_own(region: &Region, system: SystemStream<'_>, event: &Event) -> Result
         Retention => check_record(region, event),
         Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_)
         | Partitions | Home(_) | Residency(_) | Group(_) | Metadata | Forgotten | Savepoint
-        | Prepared | Timer | ProtocolState | Unknown => {
+        | Prepared | Timer | TimerHolds | ProtocolState | Unknown => {
             if is_marker(&event.kind) {
                 check_record(region, event)
             } else {

@@ -133,6 +133,7 @@ impl Api {
         let shard = self.gateway.shards().of_stream(&stream);
         let aggregates = shard.aggregates();
         let deadline = Instant::now() + self.session_wait(request.deadline_ms);
+        self.seen(request.session_token.clone()).await?;
         let mut known = session(&request.session_token, shard)?;
         let observed = (!request.observed.is_empty()).then(|| session(&request.observed, shard));
         let observed = observed.transpose()?;

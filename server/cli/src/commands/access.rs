@@ -13,6 +13,7 @@ use anyhow::{Result, ensure};
 use super::connect::{Connect, explain};
 use super::login::new_password;
 use super::print::clean;
+use super::spread::Wanted;
 use super::{Exit, WrongUsage};
 
 /// Manage users, roles and quotas
@@ -38,7 +39,7 @@ pub enum Command {
         #[arg(long, value_name = "HASH", value_parser = ["sha-256", "sha-512"])]
         scram: Option<String>,
         #[command(flatten)]
-        connect: Connect,
+        connect: Changing,
     },
     /// Set a quota for a user, or a shared quota for all users of a role
     Quota {
@@ -66,6 +67,15 @@ pub enum Command {
     },
 }
 
+/// Connection for a change
+#[derive(Debug, clap::Args)]
+pub struct Changing {
+    #[command(flatten)]
+    regions: Wanted,
+    #[command(flatten)]
+    connect: Connect,
+}
+
 /// Rules of a role
 #[derive(Debug, clap::Args)]
 pub struct Rules {
@@ -76,7 +86,7 @@ pub struct Rules {
     /// A category (orders), a stream (orders-1), a prefix ('orders-eu*'), or '*'. Not for operate and administer
     streams: Option<String>,
     #[command(flatten)]
-    connect: Connect,
+    connect: Changing,
 }
 
 /// Role of a user
@@ -87,7 +97,7 @@ pub struct Assignment {
     /// Name of the role
     role: String,
     #[command(flatten)]
-    connect: Connect,
+    connect: Changing,
 }
 
 /// User or role
@@ -99,7 +109,7 @@ pub struct Named {
     /// Name of the user or the role
     name: String,
     #[command(flatten)]
-    connect: Connect,
+    connect: Changing,
 }
 
 impl Rules {
@@ -135,11 +145,11 @@ impl Named {
 /// Runs the subcommand.
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
-        Command::Allow(rules) => change(&rules.connect, rules.changes(false)?).await?,
-        Command::Revoke(rules) => take_back(&rules.connect, rules.changes(true)?).await?,
-        Command::Assign(role) => change(&role.connect, role.changes(false)).await?,
-        Command::Unassign(role) => take_back(&role.connect, role.changes(true)).await?,
-        Command::Password { name, scram: Some(scram), connect } => {
+        Command::Allow(rules) => change(&rules.connect, rules.changes(false)?).await,
+        Command::Revoke(rules) => take_back(&rules.connect, rules.changes(true)?).await,
+        Command::Assign(role) => change(&role.connect, role.changes(false)).await,
+        Command::Unassign(role) => take_back(&role.connect, role.changes(true)).await,
+        Command::Password { name, scram: Some(scram), connect: Changing { regions, connect } } => {
             let password = new_password(&name)?;
             check_password(&password)?;
             let scram = if scram == "sha-256" { Scram::Sha256 } else { Scram::Sha512 };
@@ -150,26 +160,24 @@ pub async fn run(command: Command) -> Result<Exit> {
                 ),
                 removed: false,
             };
+            let client = connect.client().await?;
             // The call for changes would hash it again.
-            anabranch_procedures::partitions::append(
-                &connect.client().await?,
-                change.event().into(),
-            )
-            .await?;
+            anabranch_procedures::partitions::append(&client, change.event().into()).await?;
             println!("{change}");
+            Ok(regions.wait(&client, true).await)
         }
         Command::Password { name, scram: None, connect } => {
             let setting = Setting::Password(new_password(&name)?);
             change(&connect, vec![Change { holder: Holder::User(name), setting, removed: false }])
-                .await?;
+                .await
         }
         Command::Quota { of, limit, most } => {
             let removed = most == "none";
             let setting =
                 Setting::Quota(limit, if removed { NonZeroU64::MAX } else { amount(&most)? });
-            change(&of.connect, vec![Change { holder: of.holder(), setting, removed }]).await?;
+            change(&of.connect, vec![Change { holder: of.holder(), setting, removed }]).await
         }
-        Command::Remove(of) => remove(&of.connect, &of.holder()).await?,
+        Command::Remove(of) => remove(&of.connect, &of.holder()).await,
         Command::List(connect) => {
             for of_one in settings(&connect.client().await?)
                 .await?
@@ -178,6 +186,7 @@ pub async fn run(command: Command) -> Result<Exit> {
                 let words: Vec<_> = of_one.iter().map(|one| one.setting.to_string()).collect();
                 println!("{}", clean(&format!("{}: {}", of_one[0].holder, words.join(", "))));
             }
+            Ok(Exit::Done)
         }
         Command::Explain { name, verb, streams, connect } => {
             let wanted = rule(&verb, streams.as_deref())?;
@@ -188,9 +197,9 @@ pub async fn run(command: Command) -> Result<Exit> {
                 if answer.allowed { "allowed" } else { "denied" },
                 clean(&answer.why)
             );
+            Ok(Exit::Done)
         }
     }
-    Ok(Exit::Done)
 }
 
 fn rule(verb: &str, streams: Option<&str>) -> Result<Rule, WrongUsage> {
@@ -214,15 +223,19 @@ async fn settings(client: &Client) -> Result<Vec<Change>> {
     listed.settings.into_iter().map(|one| Ok(one.try_into()?)).collect()
 }
 
-async fn change(connect: &Connect, changes: Vec<Change>) -> Result<()> {
-    connect.client().await?.change_access(changes.clone()).await.map_err(explain)?;
+async fn change(Changing { regions, connect }: &Changing, changes: Vec<Change>) -> Result<Exit> {
+    let client = connect.client().await?;
+    client.change_access(changes.clone()).await.map_err(explain)?;
     changes.iter().for_each(|change| println!("{change}"));
-    Ok(())
+    // A new password takes the old one away.
+    let takes_away =
+        |change: &Change| change.removed || matches!(change.setting, Setting::Password(_));
+    Ok(regions.wait(&client, changes.iter().any(takes_away)).await)
 }
 
 /// Removes settings that exist. A typing mistake must not look as if a permission was gone.
-async fn take_back(connect: &Connect, changes: Vec<Change>) -> Result<()> {
-    let known = settings(&connect.client().await?).await?;
+async fn take_back(connect: &Changing, changes: Vec<Change>) -> Result<Exit> {
+    let known = settings(&connect.connect.client().await?).await?;
     for Change { holder, setting, .. } in &changes {
         let exists = known.iter().any(|one| one.holder == *holder && one.setting == *setting);
         ensure!(
@@ -233,8 +246,8 @@ async fn take_back(connect: &Connect, changes: Vec<Change>) -> Result<()> {
     change(connect, changes).await
 }
 
-async fn remove(connect: &Connect, holder: &Holder) -> Result<()> {
-    let mut known = settings(&connect.client().await?).await?;
+async fn remove(connect: &Changing, holder: &Holder) -> Result<Exit> {
+    let mut known = settings(&connect.connect.client().await?).await?;
     known.retain(|one| one.holder == *holder || matches!((holder, &one.setting), (Holder::Role(role), Setting::Role(has)) if role == has));
     ensure!(!known.is_empty(), "there is no {holder}");
     change(connect, known.into_iter().map(|one| Change { removed: true, ..one }).collect()).await

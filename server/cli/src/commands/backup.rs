@@ -3,17 +3,19 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anabranch_backup::{Copied, Error, Manifest, Owner, Place, Source, Writer, copy, is_inside};
+use anabranch_backup::{Copied, Error, Manifest, Owner, Place, Source, copy, is_inside};
 use anabranch_core::{Command as LogCommand, Stamp};
 use anabranch_log::RecordKind;
 use anabranch_server::config::Config;
 use anabranch_server::keys::FILE;
+use anabranch_server::node::Environment;
 use anabranch_server::utc::utc;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use indicatif::DecimalBytes;
 
+use anabranch_procedures::complete;
 use anabranch_procedures::region::RemoteLog;
 use anabranch_procedures::restore::{Needed, SavedKeys};
 
@@ -112,11 +114,9 @@ async fn take_over(config: &Path) -> Result<()> {
     let Some(backup) = Config::read(config)?.backup else {
         return Err(WrongUsage("the configuration has no backup.to".to_owned()).into());
     };
-    let log = RemoteLog::open(&region_of(config)?, 0, None).await?;
-    let region = log.owner().region.as_str();
-    for address in backup.keys_to.iter().chain([&backup.to]) {
-        Place::open(address)?.create_child(region)?.set_writer(Writer::Chosen(log.life())).await?;
-        println!("{address}/{region} is taken over");
+    let storage = Environment::system().storage;
+    for place in complete::take_over(&region_of(config)?, &*storage, &backup).await? {
+        println!("{place} is taken over");
     }
     println!("backups resume within {}", backup.every);
     Ok(())

@@ -6,6 +6,7 @@ use super::Exit;
 use super::append::{Expected, tell};
 use super::connect::{Connect, explain};
 use super::print::clean;
+use super::spread::Wanted;
 
 /// Delete the events of a stream, in every region
 ///
@@ -24,11 +25,15 @@ pub struct Args {
     #[arg(long, value_name = "WHAT", default_value = "exists")]
     expect: Expected,
     #[command(flatten)]
+    regions: Wanted,
+    #[command(flatten)]
     connect: Connect,
 }
 
 /// Deletes the events.
-pub async fn run(Args { stream, before, tombstone, expect, connect }: Args) -> Result<Exit> {
+pub async fn run(
+    Args { stream, before, tombstone, expect, regions, connect }: Args,
+) -> Result<Exit> {
     let client = connect.client().await?;
     let before = if let Some(before) = before {
         client.truncate(&stream, before).await.map_err(explain)?;
@@ -42,5 +47,5 @@ pub async fn run(Args { stream, before, tombstone, expect, connect }: Args) -> R
     };
     let closed = if tombstone { ", and closed for good" } else { "" };
     println!("{} is deleted before revision {before}{closed}", clean(&stream));
-    Ok(Exit::Done)
+    Ok(regions.wait(&client, true).await)
 }

@@ -23,6 +23,7 @@ use super::kurrentdb::Pins;
 use super::print::clean;
 use super::times::Bounds;
 use anabranch_procedures::partitions::Partitions;
+use anabranch_procedures::replay::access;
 pub(super) use rules::Seen;
 
 /// Number of events between two updates of the progress.
@@ -143,7 +144,7 @@ async fn export(
                 continue;
             }
             pins.add_to(&mut event).await?;
-            let mut entry = Entry::of(event);
+            let mut entry = Entry::of(event, events.append_part());
             // A node of release 0.1 ignores the dates.
             if !args.bounds.includes(entry.unix_ms) {
                 continue;
@@ -171,6 +172,8 @@ async fn export(
             let withheld = name_withheld(&withheld, &seen);
             let mut lines = partitions.lines(client).await.map_err(explain)?;
             lines.extend(seen.lines(client, &status.region).await?);
+            let changes = access::lines(client).await?;
+            lines.extend(changes.into_iter().filter(|line| args.bounds.includes(line.unix_ms)));
             for line in lines {
                 if !taken(writer.write(&line))? {
                     return Ok(None);

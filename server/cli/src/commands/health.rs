@@ -65,7 +65,7 @@ pub async fn run(args: Args) -> Result<Exit> {
 /// Says what a node that is ready does for clients.
 fn service(own: &RegionStatus) -> String {
     match &*own.part {
-        part @ ("standby" | "guest" | "sealed") => {
+        part @ ("standby" | "guest") => {
             format!("serves reads only: the status of its region is {}", part_for_people(part))
         }
         _ if own.held => "serves reads only".to_owned(),

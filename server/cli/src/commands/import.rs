@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::connect::Connect;
 use super::print::clean;
-use super::{Exit, kurrentdb};
+use super::{Exit, kurrentdb, repair};
 use crate::input::Input;
 use crate::screen::Progress;
 
@@ -38,6 +38,8 @@ use crate::screen::Progress;
 ///
 /// An exported file also brings the ids of its events, and the aggregates, rights, homes, conflict policies,
 /// schemas and residency rules of its store. The command names everything that is different here. See docs/migrate/export-and-import.md.
+///
+/// If this installation wrote the file, its lost appends come back whole, with their timers and acknowledgements.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// File to import; `-` reads standard input
@@ -80,6 +82,9 @@ pub struct Args {
     /// Accept exported lines that are older than imported events of their streams. They are appended after those
     #[arg(long, conflicts_with = "from")]
     accept_older: bool,
+    /// If this installation wrote the file: also repeat the deletions that it has lost. They cannot be undone
+    #[arg(long, conflicts_with = "from")]
+    repeat_deletions: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -167,6 +172,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         widen_holders: args.widen_holders,
         hashed_ids: args.hashed_ids,
         accept_older: args.accept_older,
+        repeat_deletions: args.repeat_deletions,
         is_attended: std::io::stdin().is_terminal(),
     };
     options.check()?;
@@ -202,6 +208,11 @@ fn printer() -> Tell {
                 progress.set(line, &format!("{} events", HumanCount(events)));
             }
         }
+        Remark::Listed { listed, is_lost } => {
+            let level = if is_lost { "error: not imported" } else { "note" };
+            eprintln!("{level}: {}", clean(&listed.to_string()));
+        }
+        Remark::Replayed(summary) => repair::print_warnings(&summary),
         Remark::Appended => *progress.lock() = None,
     })
 }

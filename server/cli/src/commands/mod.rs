@@ -33,12 +33,14 @@ mod recover;
 #[cfg(test)]
 mod reference;
 mod regions;
+mod repair;
 mod residency;
 mod restore;
 mod retention;
 mod salvage;
 mod schemas;
 mod serve;
+mod spread;
 mod status;
 mod stop;
 mod streams;

@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
+use anabranch_procedures::survivor::{self, Order};
 use anabranch_server::config::{Config, Overrides};
 use anabranch_server::node::{Environment, LogEnd, Scope, Survivor};
-use anabranch_server::shard::named_categories;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::Exit;
 use super::members::region_of;
-use super::print::clean;
+use super::repair::Complete;
 
 /// Recover a region from one surviving node, after a majority of its disks was lost
 ///
@@ -20,12 +20,14 @@ pub struct Args {
     /// Part that has lost its majority
     #[arg(long = "as", value_name = "PART", required_unless_present = "dry_run")]
     part: Option<Part>,
-    /// Only show where the log ends
+    /// Only show where the log ends, and the plan of --complete
     #[arg(long)]
     dry_run: bool,
     /// Recover the installation although this region lacks resident payloads; see docs/manage-data/data-residency.md
     #[arg(long)]
     lose_payloads: bool,
+    #[command(flatten)]
+    complete: Complete,
     /// Configuration file of the surviving node
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE", default_value = "node.toml")]
     config: PathBuf,
@@ -50,41 +52,43 @@ pub async fn run(args: Args) -> Result<Exit> {
         "data directory {} does not exist",
         config.data_dir.display()
     );
-    let has_schedule = config.backup.is_some();
-    let config = config.validate()?;
-    let node = config.node();
-    let region = config.region().clone();
-    let survivor = Survivor::open(config, &Environment::system()).await?;
-    for (shard, LogEnd { last, unconfirmed }) in survivor.ends().enumerate() {
-        println!(
-            "shard {shard}: the log ends in term {} with entry {}; entries not known to be committed: {unconfirmed}",
-            last.term, last.index
-        );
-    }
-    let Some(part) = args.part.filter(|_| !args.dry_run) else { return Ok(Exit::Done) };
-    let running = region_of(&args.config)?.running_with_a_log().await;
-    ensure!(
-        running.is_empty(),
-        "nodes {running:?} still run and hold a log. If they are a majority, nothing needs to be recovered; \
-         otherwise stop them first (docs/runbooks/lost-majority.md)"
-    );
-    let scope = match part {
+    let valid = config.clone().validate()?;
+    let environment = Environment::system();
+    let scope = args.part.map(|part| match part {
         Part::Region => Scope::Region,
         Part::Installation => Scope::Installation,
-    };
-    if scope == Scope::Installation && !args.lose_payloads {
-        let withheld = survivor
-            .withheld()
-            .context("cannot tell if payloads are missing; --lose-payloads skips this check")?;
-        ensure!(
-            withheld.is_empty(),
-            "nothing was recovered, because {region} may lack resident payloads of {}. Recover a holder that has them, \
-             or pass --lose-payloads (docs/manage-data/data-residency.md)",
-            clean(&named_categories(&withheld))
-        );
+    });
+    if args.dry_run {
+        let survivor = Survivor::open(valid.clone(), &environment).await?;
+        survivor.ends().enumerate().for_each(|(shard, end)| print_end(shard, end));
     }
-    survivor.recover(scope).await?;
-    println!("recovered region {region} with all these entries; node {node} is its only voter");
-    println!("{}", super::restore::next_step(scope, node, &region, has_schedule));
+    let Some(scope) = scope.filter(|_| !args.dry_run || args.complete.complete) else {
+        return Ok(Exit::Done);
+    };
+    args.complete.check(scope)?;
+    let order =
+        Order { scope, lose_payloads: args.lose_payloads, hold_timers: args.complete.hold_timers };
+    let region = region_of(&args.config)?;
+    let recover = async || {
+        survivor::run(valid.clone(), order, &region, &environment, &print_end).await?;
+        let Config { region, node, .. } = &config;
+        println!("recovered region {region} with all these entries; node {node} is its only voter");
+        Ok(())
+    };
+    if args.complete.complete {
+        return args
+            .complete
+            .run((&config, &region), (scope, order.describe()), args.dry_run, recover)
+            .await;
+    }
+    recover().await?;
+    println!("{}", super::restore::next_step(scope, &config));
     Ok(Exit::Done)
+}
+
+fn print_end(shard: usize, LogEnd { last, unconfirmed }: LogEnd) {
+    println!(
+        "shard {shard}: the log ends in term {} with entry {}; entries not known to be committed: {unconfirmed}",
+        last.term, last.index
+    );
 }

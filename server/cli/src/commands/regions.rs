@@ -1,6 +1,5 @@
 //! `anabranch regions`.
 
-mod branches;
 mod recover;
 pub(super) mod say;
 
@@ -9,13 +8,15 @@ use std::time::Duration;
 
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{ChangeRegionRequest, RegionStatus};
+use anabranch_procedures::rejoin;
 use anabranch_proto::convert::whole_status;
 use anyhow::{Context, Result, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
-use super::Exit;
+use super::connect::Connect;
 use super::members::region_of;
+use super::{Exit, repair};
 
 /// Seconds that a change may take by default.
 const WITHIN_S: u32 = 30;
@@ -73,7 +74,17 @@ pub enum Command {
     /// The command force-removes the old incarnation of the region, and the region that you ask takes over its
     /// homes. Then the new incarnation joins. The command does not erase or restore any disk.
     #[command(name = "rebuild", alias = "renew")]
-    Renew(End),
+    Renew {
+        #[command(flatten)]
+        end: End,
+        /// Keep the events that only the old disks hold, such as the other branch of a fork. The command shows its
+        /// plan, removes the region, recovers its events from the node at this address, rebuilds it, and verifies.
+        /// --within counts for each step
+        #[arg(long, value_name = "URL", conflicts_with_all = ["json", "hold_timers"])]
+        recover_from: Option<String>,
+        #[command(flatten)]
+        connect: Connect,
+    },
     Recover(recover::Args),
     /// Put a region on standby: it refuses appends, but still receives all events, serves reads and votes
     ///
@@ -111,6 +122,10 @@ pub struct End {
     /// Continue although the region is the last holder of some payloads; see docs/manage-data/data-residency.md
     #[arg(long)]
     lose_payloads: bool,
+    /// Fire no timer until `anabranch regions recover` has brought the lost events back, such as a sale that
+    /// cancels one. `anabranch timers release` also ends the hold
+    #[arg(long)]
+    hold_timers: bool,
 }
 
 /// Change about a region that does not answer
@@ -166,9 +181,9 @@ pub async fn run(command: Command) -> Result<Exit> {
             },
         )
     };
-    let with_end = |goal, End { loss, take_rights, lose_payloads }| {
+    let with_end = |goal, End { loss, take_rights, lose_payloads, hold_timers }| {
         let (change, message) = with_loss(goal, loss);
-        (change, ChangeRegionRequest { take_rights, lose_payloads, ..message })
+        (change, ChangeRegionRequest { take_rights, lose_payloads, hold_timers, ..message })
     };
     let (change, message) = match command {
         Command::List(reach) => return list(&reach).await,
@@ -182,7 +197,11 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Park(loss) => with_loss(Goal::Park, loss),
         Command::Return(change) => (change, to(Goal::Return)),
         Command::Seal(end) => with_end(Goal::Seal, end),
-        Command::Renew(end) => with_end(Goal::Renew, end),
+        Command::Renew { end, recover_from: None, .. } => with_end(Goal::Renew, end),
+        Command::Renew { end, recover_from: Some(from), connect } => {
+            let (change, message) = with_end(Goal::Renew, end);
+            return rejoin(&change, message, &from, &connect).await;
+        }
         Command::Standby(change) => (change, to(Goal::StandBy)),
         Command::Promote(change) => (change, to(Goal::Promote)),
         Command::SwitchOver(change) => (change, to(Goal::SwitchOver)),
@@ -210,6 +229,26 @@ async fn list(reach: &Reach) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
+async fn rejoin(
+    change: &Change,
+    message: ChangeRegionRequest,
+    from: &str,
+    connect: &Connect,
+) -> Result<Exit> {
+    let plan = rejoin::Plan {
+        kept: &region_of(&change.reach.config)?,
+        member: &connect.client().await?,
+        old: &connect.other_client(from)?,
+        change: ChangeRegionRequest { region: change.region.clone(), ..message },
+    };
+    let steps = repair::steps(Duration::from_secs(change.within.into()));
+    if change.dry_run {
+        plan.show(&steps);
+        return Ok(Exit::Done);
+    }
+    Ok(repair::verified(plan.run(&steps, &recover::print_step, &recover::print_result).await?))
+}
+
 async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exit> {
     let region = &change.region;
     let goal = message.goal();
@@ -227,12 +266,32 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
         let known =
             known.with_context(|| format!("{region} is not a region of this installation"))?;
         println!("{}", say::would(&before, known, goal, message.lose_payloads));
+        if matches!(goal, Goal::Seal | Goal::Renew) && before.overdue_timers > 0 {
+            println!(
+                "{}",
+                say::overdue(
+                    before.overdue_timers,
+                    message.hold_timers || !before.timer_holds.is_empty()
+                )
+            );
+        }
         return Ok(Exit::Done);
     }
     let within = Duration::from_secs(change.within.into());
     let may_lose = message.lose_payloads;
     let message = ChangeRegionRequest { region: region.clone(), ..message };
-    let changed = asked.change_region(&message, within).await?;
+    let changed = asked.change_region(&message, within).await;
+    if message.hold_timers {
+        let status = asked.statuses().await.map(whole_status);
+        match status.as_ref().map(repair::held_timers) {
+            Ok(Some(held)) => eprintln!("note: {held}"),
+            Ok(None) if changed.is_ok() => {
+                eprintln!("warning: timers are not held; upgrade the nodes to release 0.5.0")
+            }
+            _ => {}
+        }
+    }
+    let changed = changed?;
     let after = whole_status(
         asked.statuses().await.context("the change is made, but its result cannot be shown")?,
     );

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use anabranch_core::{NodeId, RegionName};
 use anabranch_procedures::restore::{self, Order, Step};
 use anabranch_server::config::{Config, Overrides};
 use anabranch_server::node::{Environment, Scope};
@@ -11,6 +10,7 @@ use anyhow::Result;
 use super::backup::{content, saved_keys, scheduled};
 use super::members::region_of;
 use super::print::clean;
+use super::repair::Complete;
 use super::{Exit, WrongUsage};
 
 /// Create the data directory of a new node from a backup
@@ -35,6 +35,11 @@ pub struct Args {
     /// Also restore the keys of subjects from this file or object; fail if it lacks one that the events need
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
+    #[command(flatten)]
+    complete: Complete,
+    /// With --complete: only show the plan
+    #[arg(long, requires = "complete")]
+    dry_run: bool,
     /// Configuration file of the new node
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE", default_value = "node.toml")]
     config: PathBuf,
@@ -50,6 +55,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         let problem = "--until needs `--as installation`: a node or a region would fetch the later events again";
         return Err(WrongUsage(problem.to_owned()).into());
     }
+    args.complete.check(args.scope)?;
     let mut config = Config::read(&args.config)?;
     args.overrides.apply(&mut config);
     let has_keys = config.master_key_file.is_some() || !config.master_key_command.is_empty();
@@ -58,17 +64,28 @@ pub async fn run(args: Args) -> Result<Exit> {
         None => scheduled(&config, args.keys)?,
     };
     let keys = saved_keys(keys.as_deref(), &args.config).await?;
-    let has_schedule = config.backup.is_some();
-    let config = config.validate()?;
-    let (node, region) = (config.node(), config.region().clone());
-    let data_dir = config.data_dir().to_owned();
+    let valid = config.clone().validate()?;
     let running = (args.scope == Scope::Node).then(|| region_of(&args.config)).transpose()?;
     let Args { scope, until_ms, lose_payloads, .. } = args;
-    let order = Order { scope, address, until_ms, lose_payloads, keys, running };
+    let order = Order {
+        scope,
+        address,
+        until_ms,
+        lose_payloads,
+        hold_timers: args.complete.hold_timers,
+        keys,
+        running,
+    };
     let has_saved_keys = order.keys.is_some();
     let print = |step: Step<'_>| match step {
         Step::LacksPayloads(payloads) => eprintln!(
             "warning: {payloads}. Restore and rebuild their holders next, the one with the newest backup first"
+        ),
+        Step::Access(change) => println!("{}", clean(&change.to_string())),
+        Step::LacksChanges(error) => eprintln!(
+            "warning: not all later changes of access can be read, so check `anabranch access list`, and replace \
+             passwords again: {}",
+            clean(&format!("{error:#}"))
         ),
         Step::Restored { owner, newest, keyless } => {
             println!("restored {}", content(owner, newest));
@@ -82,20 +99,23 @@ pub async fn run(args: Args) -> Result<Exit> {
                 println!("a backup has no keys of subjects: run `anabranch keys restore` first");
             }
         }
-        Step::Keys(count) => println!("keys in {}: {count}", data_dir.display()),
+        Step::Keys(count) => println!("keys in {}: {count}", config.data_dir.display()),
     };
-    restore::run(config, &order, Environment::system(), &print).await?;
-    println!("{}", next_step(scope, node, &region, has_schedule));
+    let restore = async || restore::run(valid.clone(), &order, Environment::system(), &print).await;
+    if args.complete.complete {
+        let region = region_of(&args.config)?;
+        return args
+            .complete
+            .run((&config, &region), (scope, order.describe()), args.dry_run, restore)
+            .await;
+    }
+    restore().await?;
+    println!("{}", next_step(scope, &config));
     Ok(Exit::Done)
 }
 
 /// Tells the operator how to go on with a finished data folder.
-pub(super) fn next_step(
-    scope: Scope,
-    node: NodeId,
-    region: &RegionName,
-    has_schedule: bool,
-) -> String {
+pub(super) fn next_step(scope: Scope, Config { node, region, backup, .. }: &Config) -> String {
     match scope {
         Scope::Node => format!("start node {node}, and name it in `anabranch members --voters`"),
         Scope::Region => format!(
@@ -104,7 +124,7 @@ pub(super) fn next_step(
         Scope::Installation => {
             let mut steps =
                 format!("start node {node}; it removes all other regions, and accepts appends");
-            if has_schedule {
+            if backup.is_some() {
                 steps += "\nunless this is a trial, then run `anabranch backup take-over` in each region, to resume its backups";
             }
             steps

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anabranch_client::Event;
+use anabranch_client::{AppendPart, Event};
 use anabranch_core::event::category;
 use anabranch_server::api::Salvaged;
 use anabranch_server::config::{Config, Overrides};
@@ -75,13 +75,14 @@ fn write(salvager: &Salvager, file: &Path) -> Result<Salvaged> {
     let mut withheld = BTreeMap::new();
     let mut count: u64 = 0;
     let salvaged = salvager.read(&mut |event| {
+        let part = event.source.as_ref().map(AppendPart::try_from).transpose()?;
         let event = Event::try_from(event)?;
         if let Some(placeholder) = event.withheld() {
             let of = (category(&event.stream).to_owned(), placeholder.regions.join(","));
             *withheld.entry(of).or_insert(0) += 1;
             return Ok(());
         }
-        let entry = Entry::of(event);
+        let entry = Entry::of(event, part);
         partitions.note(&entry);
         seen.note(&entry);
         count += 1;

@@ -1,7 +1,5 @@
 //! `anabranch status`.
 
-use std::time::Duration;
-
 use anabranch_client::wire::{Context, Dot, NodeStatus, RegionStatus, StatusResponse};
 use anabranch_client::{Stamp, status_of_leader};
 use anabranch_proto::convert::{part_for_people, status_of_all};
@@ -129,6 +127,7 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
     };
     text +=
         &format!("  global order is final up to {}{waits}\n", HumanCount(status.global_position));
+    text.extend(super::repair::held_timers(status).map(|held| format!("  {held}\n")));
     if status.conflicts > 0 {
         text += &format!(
             "  {} conflicts of {} pairs of events (anabranch conflicts list)\n",
@@ -304,6 +303,8 @@ fn as_json(endpoint: &str, status: &StatusResponse) -> Value {
         "remembered_bytes_max": status.remembered_bytes_max,
         "remembered_after_unix_ms": status.remembered_after_unix_ms,
         "blocked_by": status.blocked_by,
+        "timer_holds": status.timer_holds,
+        "overdue_timers": status.overdue_timers,
         "frontier": frontier(status.frontier.as_ref()),
         "nodes": Value::from_iter(status.nodes.iter().map(node_json)),
         "regions": Value::from_iter(status.regions.iter().map(region)),

@@ -3,6 +3,8 @@
 use std::io::Write;
 
 use anabranch_client::cancel_timer;
+use anabranch_core::timer::holds::BY_HAND;
+use anabranch_procedures::holds;
 use anyhow::Result;
 
 use super::Exit;
@@ -10,7 +12,7 @@ use super::append::tell;
 use super::connect::{Connect, explain};
 use super::print::{clean, utc};
 
-/// List or cancel scheduled events
+/// List, cancel or hold scheduled events
 ///
 /// `anabranch append --timer` schedules one. docs/develop/timers.md has an introduction.
 #[derive(Debug, clap::Subcommand)]
@@ -31,12 +33,34 @@ pub enum Command {
         #[command(flatten)]
         connect: Connect,
     },
+    /// Fire no timer in any region until `anabranch timers release`, for example during a repair
+    Hold(Connect),
+    /// End all holds, also those of `--hold-timers`. Overdue timers then fire at once
+    Release(Connect),
 }
 
 /// Runs the subcommand.
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
         Command::List { stream, connect } => list(stream.as_deref(), &connect).await,
+        Command::Hold(connect) => {
+            let client = connect.client().await?;
+            holds::hold(&client, BY_HAND).await?;
+            println!("timers are held in each region that has heard of it");
+            Ok(Exit::Done)
+        }
+        Command::Release(connect) => {
+            let client = connect.client().await?;
+            let status = client.status().await.map_err(explain)?;
+            for name in &status.timer_holds {
+                holds::release(&client, name).await?;
+            }
+            match status.timer_holds.len() {
+                0 => println!("timers are not held"),
+                _ => println!("timers are released; {} were overdue", status.overdue_timers),
+            }
+            Ok(Exit::Done)
+        }
         Command::Cancel { stream, id, connect } => {
             match connect.client().await?.append(&stream, cancel_timer(&id)).await {
                 Ok(_) => {
@@ -65,6 +89,7 @@ async fn list(stream: Option<&str>, connect: &Connect) -> Result<Exit> {
             if is_empty {
                 eprintln!("no timer is waiting");
             }
+            super::repair::print_timers(&client).await;
             return Ok(Exit::Done);
         }
         after = page.next;

@@ -16,11 +16,16 @@ use anabranch_server::utc::utc;
 use crate::anabranch;
 use crate::groups::client;
 use crate::lifecycle::{agree, at, refused, try_at};
-use crate::page::{blocks, run_block};
+use crate::page::{blocks, run_block, run_plan};
 use crate::region::{Region, eventually, one_region, three_regions, two_regions};
 
 /// Runs the block of the page whose first command has these words, at a region.
 fn follow(words: &str, region: &Region, place: &str) {
+    let (block, exports) = block(words, region, place);
+    run_block(&block, &exports);
+}
+
+fn block(words: &str, region: &Region, place: &str) -> (String, String) {
     let block = blocks("docs/recover/backup-and-restore.md")
         .into_iter()
         .find(|block| block.lines().next().unwrap().contains(words));
@@ -28,7 +33,13 @@ fn follow(words: &str, region: &Region, place: &str) {
     let endpoint = &region.endpoint;
     let exports =
         format!("export ANABRANCH_CONFIG={config} ANABRANCH_ENDPOINT={endpoint} BACKUP={place}");
-    run_block(&block.expect(words), &exports);
+    (block.expect(words), exports)
+}
+
+/// Starts a node once `--complete` asks for that.
+pub fn start_when_asked(node: &mut Region) {
+    eventually("the data directory is ready", || node.data().join("completing").exists());
+    node.spawn(anabranch::<&str>([]));
 }
 
 fn place_in(dir: &Path) -> String {
@@ -100,9 +111,11 @@ async fn a_region_is_backed_up_under_load_destroyed_and_restored() {
     let global = events(&us, "global").unwrap();
 
     destroy(&mut eu);
-    follow("--as region", &eu, &place);
-    eu.spawn(anabranch::<&str>([]));
-    follow("regions rebuild eu", &us, &place);
+    let (restore, exports) = block("--as region", &eu, &place);
+    run_plan(&restore, &exports, || {
+        start_when_asked(&mut eu);
+        follow("regions rebuild eu", &us, &place);
+    });
     eventually("eu accepts appends", || try_at(&eu, "append probe Probed").is_ok());
     agree(&us);
     begins_with(&eu, "regional", &saved);
@@ -120,7 +133,7 @@ fn a_restored_region_writes_nothing_by_itself_and_brings_events_that_only_its_ba
     follow("backup create", &eu, &place);
     destroy(&mut eu);
     renumber(&eu, 2);
-    follow("--as region", &eu, &place);
+    at(&eu, &format!("restore {place} --as region"));
     eu.spawn(anabranch::<&str>([]));
     eventually("eu refuses", || {
         try_at(&eu, "append order-7 Shipped").unwrap_err().contains("eu accepts no appends")
@@ -144,8 +157,12 @@ async fn all_regions_are_lost_and_come_back_from_one_backup() {
     destroy(&mut us);
 
     renumber(&eu, 2);
-    follow("--as installation", &eu, &place);
-    eu.start();
+    us.configure("learner = true");
+    let (restore, exports) = block("--as installation", &eu, &place);
+    run_plan(&restore, &exports, || {
+        start_when_asked(&mut eu);
+        us.spawn(anabranch::<&str>([]));
+    });
     begins_with(&eu, "regional", &saved[0]);
     let new = client("eu", &eu).append("order-7", event("Cancelled")).await.unwrap();
     assert_ne!(new.first.origin, lost.first.origin);
@@ -155,9 +172,6 @@ async fn all_regions_are_lost_and_come_back_from_one_backup() {
         "{read:?}"
     );
 
-    us.configure("learner = true");
-    us.spawn(anabranch::<&str>([]));
-    follow("regions rebuild us", &eu, &place);
     at(&eu, "append user-1 Renamed --expect 0");
     eventually("us accepts appends", || try_at(&us, "append probe Probed").is_ok());
     agree(&eu);
@@ -251,7 +265,7 @@ fn a_region_that_is_restored_from_before_a_deletion_does_not_undo_it() {
     agree(&eu);
     destroy(&mut eu);
     renumber(&eu, 2);
-    follow("--as region", &eu, &place);
+    at(&eu, &format!("restore {place} --as region"));
     eu.spawn(anabranch::<&str>([]));
     follow("regions rebuild eu", &us, &place);
     eventually("eu accepts appends", || try_at(&eu, "append probe Probed").is_ok());

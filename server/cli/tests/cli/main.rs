@@ -34,6 +34,7 @@ mod pressure;
 mod purging;
 mod queries;
 mod region;
+mod repairs;
 mod residency;
 mod residency_moves;
 mod residency_rules;

@@ -64,3 +64,11 @@ pub fn fits(told: &str, shown: &str) -> bool {
     }
     rest.ends_with(last)
 }
+
+/// Runs a block whose command shows a plan. `operator` does meanwhile what the plan asks for.
+pub fn run_plan(block: &str, exports: &str, operator: impl FnOnce()) {
+    std::thread::scope(|scope| {
+        scope.spawn(|| run_block(block, exports));
+        operator();
+    });
+}

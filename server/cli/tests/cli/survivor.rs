@@ -5,14 +5,17 @@ use std::fs;
 use tempfile::tempdir;
 
 use crate::anabranch;
-use crate::backup::{begins_with, destroy};
+use crate::backup::{begins_with, destroy, start_when_asked};
 use crate::lifecycle::{agree, at, refused, try_at};
-use crate::page::{blocks, run_block};
+use crate::page::{blocks, run_block, run_plan};
 use crate::region::{Region, eventually, three_regions, two_regions};
 
 fn follow(words: &str, node: &Region) {
-    let block = blocks("docs/runbooks/lost-majority.md").into_iter().find(|it| it.contains(words));
-    run_block(&block.expect(words), &format!("export ANABRANCH_CONFIG={}", node.config()));
+    run_block(&block(words), &format!("export ANABRANCH_CONFIG={}", node.config()));
+}
+
+fn block(words: &str) -> String {
+    blocks("docs/runbooks/lost-majority.md").into_iter().find(|it| it.contains(words)).expect(words)
 }
 
 fn spawn(node: &mut Region) {
@@ -60,7 +63,7 @@ fn the_last_node_outlives_two_empty_ones_and_continues_with_its_keys() {
     three.kill();
 
     follow("--dry-run", three);
-    follow("--as installation", three);
+    at(three, "recover --as installation");
     three.start();
     at(three, "append pay-1 Again --expect 9");
     spawn(one);
@@ -74,11 +77,12 @@ fn a_recovered_region_returns_to_the_others() {
     let (_dir, [_asia, mut eu, us]) = three_regions();
     at(&eu, "append pay-1 Paid");
     eu.kill();
-    follow("--as region", &eu);
-    spawn(&mut eu);
-    eventually("us has the event", || at(&us, "read --stream pay-1").contains("Paid"));
-    at(&us, "regions rebuild eu --within 600");
-    eventually("eu accepts appends", || try_at(&eu, "append probe Probed").is_ok());
+    run_plan(&block("--as region"), &format!("export ANABRANCH_CONFIG={}", eu.config()), || {
+        start_when_asked(&mut eu);
+        eventually("us has the event", || at(&us, "read --stream pay-1").contains("Paid"));
+        at(&us, "regions rebuild eu --within 600");
+    });
+    at(&eu, "append probe Probed");
     agree(&us);
     assert_eq!(at(&eu, "read --stream pay-1").lines().count(), 1);
 }
@@ -95,10 +99,40 @@ fn renewing_at_once_gives_up_no_event_that_only_the_survivor_has() {
     std::fs::write(&file, format!("{line}\n").repeat(5_000)).unwrap();
     at(&eu, &format!("import {}", file.display()));
     eu.kill();
-    follow("--as region", &eu);
+    at(&eu, "recover --as region");
     spawn(&mut us);
     eventually("us accepts appends", || try_at(&us, "append probe Probed").is_ok());
     spawn(&mut eu);
     at(&us, "regions rebuild eu --within 600 --accept-loss test");
     assert!(at(&us, "streams pay-1").replace(',', "").contains("5000"));
+}
+
+#[test]
+fn one_command_brings_a_region_of_three_back_and_continues_after_an_interruption() {
+    let dir = tempdir().unwrap();
+    let mut nodes: [Region; 3] = Region::nodes(dir.path());
+    nodes.iter_mut().for_each(spawn);
+    let [one, two, three] = &mut nodes;
+    eventually("it appends", || try_at(three, "append pay-1 Paid").is_ok());
+    eventually("node 3 has it", || at(three, "read --stream pay-1").contains("Paid"));
+    destroy(one);
+    two.kill();
+    three.kill();
+    let recover = "recover --as installation --complete";
+    assert!(
+        at(three, &format!("{recover} --dry-run")).contains("3. make nodes [1, 2, 3] the voters")
+    );
+    refused(three, &format!("{recover} --within 1"), "run the same command again");
+    three.start();
+    at(three, "append pay-1 Again");
+    spawn(one);
+    spawn(two);
+    refused(three, &format!("{recover} --within 10"), "node 2");
+
+    destroy(two);
+    spawn(two);
+    let said = at(three, recover);
+    assert!(said.contains("equal: all ") && !said.contains("recovered region"), "{said}");
+    three.kill();
+    eventually("the others go on", || try_at(one, "append pay-1 Last --expect 1").is_ok());
 }

@@ -373,7 +373,9 @@ impl Gateway {
         append: &Append,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        if self.shards().hold(&append.seen) || planted::is(Bug::AppendSessionIgnored) {
+        let is_held = self.shards().hold(&append.seen);
+        self.check_session(&append.seen).await?;
+        if is_held || planted::is(Bug::AppendSessionIgnored) {
             return Ok(());
         }
         let began = Instant::now();
@@ -384,7 +386,7 @@ impl Gateway {
             let held = shard.await_context(&seen_in(&append.seen, shard)?, until).await;
             held.map_err(|missing| Refusal::NotCaughtUp { missing, waited: began.elapsed() })?;
         }
-        Ok(())
+        self.check_session(&append.seen).await
     }
 
     async fn sequence_here(

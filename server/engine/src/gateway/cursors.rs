@@ -49,7 +49,7 @@ impl Gateway {
     }
 
     #[anabranch_base::boxed]
-    async fn refuse_replaced(&self, shard: &Shard, given: WriteLost) -> Refusal {
+    pub(super) async fn refuse_replaced(&self, shard: &Shard, given: WriteLost) -> Refusal {
         let began = Instant::now();
         if self.is_only_branch(shard, &given.first.origin).await {
             return given.into();

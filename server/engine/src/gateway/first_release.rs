@@ -43,6 +43,8 @@ fn feature_of(event: &Event) -> Option<&'static str> {
         Some(Home(category)) => class::is_pattern(category).then_some("a default home"),
         // They need a later format, so the sequencer refuses them.
         Some(Residency(_) | Timer) => None,
+        // An earlier release stores a hold, and has no timers to fire.
+        Some(TimerHolds) => None,
         Some(Regions | Audit | Heartbeat | Definition(_) | Policy(_) | Unknown) => None,
     }
 }

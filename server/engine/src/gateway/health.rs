@@ -15,6 +15,7 @@ impl Gateway {
         // An expired certificate also cuts a node off, so it comes first.
         self.why_no_handshake()
             .or_else(|| self.shards().iter().find_map(|shard| self.why_not_healthy(shard)))
+            .or_else(|| self.why_removed())
             .or_else(|| self.why_no_users())
     }
 
@@ -29,6 +30,14 @@ impl Gateway {
         Some(match shard.raft().status().misplaced(&self.settings().nodes) {
             Some(misplaced) => format!("{why}; {misplaced}"),
             None => why.to_owned(),
+        })
+    }
+
+    /// A removed region still shows its lost events, so a load balancer must not send readers there.
+    fn why_removed(&self) -> Option<String> {
+        let region = self.identity().region();
+        self.check_not_sealed().is_err().then(|| {
+            format!("{region} is removed, and shows events that may be lost (docs/operate/adding-and-removing-regions.md)")
         })
     }
 

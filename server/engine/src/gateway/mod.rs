@@ -27,6 +27,7 @@
 
 mod access;
 mod advertised;
+mod after_restore;
 mod append;
 mod attempt;
 pub mod carry;
@@ -50,6 +51,7 @@ mod retry;
 mod rights;
 pub mod route;
 mod schemas;
+mod sessions;
 mod settings;
 mod shards;
 mod subjects;
@@ -142,6 +144,9 @@ struct Inner {
     coordinator: OnceLock<Arc<dyn Coordinate>>,
     kafka_groups: OnceLock<Weak<dyn KafkaGroups>>,
     schemas: Schemas,
+    compared: sessions::Compared,
+    /// True until the node has written what its restore has left to it.
+    is_restoring: watch::Sender<bool>,
     /// Time at which the other regions last named no node of release 0.1.
     no_old_node_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
     stopping: CancellationToken,
@@ -177,6 +182,8 @@ impl Gateway {
             coordinator: OnceLock::new(),
             kafka_groups: OnceLock::new(),
             schemas: Schemas::default(),
+            compared: Default::default(),
+            is_restoring: watch::Sender::new(false),
             no_old_node_at: Default::default(),
             stopping: CancellationToken::new(),
             is_out_of_service: watch::Sender::new(false),

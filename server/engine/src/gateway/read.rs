@@ -76,11 +76,13 @@ impl Gateway {
             shards.iter().for_each(|shard| passed.merge(&cursor.context.of_shard(shard.id())));
             *cursor = cursor.moved_to(passed).with_given(given.clone(), given);
         }
-        // The cursor comes first, because only it can name all events that were lost in a fork.
         let session = spec.session;
+        self.check_session(&session).await?;
         spec.session = seen_in_all(&session, &shards)?;
         let states: Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
         let reader = Reader::open(states, spec, self.settings().reading.clone()).await?;
+        // Events that have arrived during the wait are compared too.
+        self.check_session(&session).await?;
         let reader = reader.having_seen(&session).on_account(Arc::clone(&pass.account));
         Ok(Reading { reader, state, _quotas: quotas })
     }
@@ -99,12 +101,17 @@ pub async fn covering(shard: &Shard, targets: Vec<Target>) -> Context {
     let whole = state.region(|region| {
         Some(region.held_elsewhere()).filter(|surviving| surviving == region.frontier())
     });
-    if let Some(whole) = whole {
-        return whole;
-    }
-    let state = Arc::clone(state);
-    // A token may always cover more. The answer itself has been read, and need not fail for this.
-    blocking(move || read::covering(&*state, targets).unwrap_or_else(|_| state.frontier())).await
+    let mut cut = match whole {
+        Some(whole) => whole,
+        None => {
+            let state = Arc::clone(state);
+            // A token may always cover more. The answer itself has been read, and need not fail for this.
+            blocking(move || read::covering(&*state, targets).unwrap_or_else(|_| state.frontier()))
+                .await
+        }
+    };
+    cut.add_stamps(read::last_stamps(&**state, ReadOrder::Regional));
+    cut
 }
 
 /// Returns the part of a session or a cursor that is in these shards.

@@ -6,7 +6,9 @@ use std::fmt;
 
 use anabranch_core::atlas::members;
 use anabranch_core::event::Event;
-use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::happened::{
+    RECOVERED_KEY, RECOVERY_BYTES, RECOVERY_KEYS, TIME_KEY, parse_time,
+};
 use anabranch_core::limits::{
     EVENT_TAGS, ITEM_ENTRIES, QUERY_BYTES, QUERY_ENTRIES, QUERY_ITEMS, TAG_BYTES,
 };
@@ -231,8 +233,9 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
     } else {
         0
     };
-    at_most(metadata, "bytes", limits.metadata_bytes + spare, bytes)?;
-    at_most(metadata, "entries", limits.metadata_entries, event.metadata.len())?;
+    let (added_entries, added_bytes) = added_by_recovery(event);
+    at_most(metadata, "bytes", limits.metadata_bytes + spare, bytes - added_bytes)?;
+    at_most(metadata, "entries", limits.metadata_entries, event.metadata.len() - added_entries)?;
     if event.metadata.keys().any(|key| key.is_empty() || key.chars().any(char::is_control)) {
         let problem = "has a key that is empty or holds a control character";
         return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
@@ -252,6 +255,15 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
         return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
     }
     Ok(event.stream.len() + event.kind.len() + bytes + event.payload.len())
+}
+
+/// Returns the entries and the bytes of metadata that do not count, because a recovery has added them.
+fn added_by_recovery(event: &Event) -> (usize, usize) {
+    if !event.metadata.contains_key(RECOVERED_KEY) {
+        return (0, 0);
+    }
+    let sizes = RECOVERY_KEYS.map(|key| Some(key.len() + event.metadata.get(key)?.len()));
+    (sizes.iter().flatten().count(), RECOVERY_BYTES.min(sizes.iter().flatten().sum()))
 }
 
 /// Checks the name of a stream or of a type that is written.

@@ -108,7 +108,7 @@ pub enum ChangeError {
     /// Two regions hold different events under the same numbers. They would differ for good.
     #[error(
         "nothing was changed: {origin} has forked, and {holder} holds another branch than this region. Stop \
-         {holder} and keep its disks; then remove it, and join the branches with `anabranch regions recover`. \
+         {holder} and keep its disks; then join the branches with `anabranch regions rebuild {holder} --recover-from`. \
          docs/runbooks/region-set-back.md has all steps", origin = .fork.origin, holder = .fork.holder
     )]
     Forked {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::ReadOrder;
 use anabranch_core::event::Event;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::query::Condition;
@@ -13,6 +14,7 @@ use anabranch_core::stamp::ClockBehind;
 use anabranch_core::{Context, Refusal, SessionToken, Stamp};
 use anabranch_log::Lack;
 use anabranch_raft::{Leadership, Node};
+use anabranch_views::read::last_stamps;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
@@ -226,6 +228,7 @@ impl Shard {
         let first = done.receipt.first;
         let last = first.plus(u64::from(done.receipt.events) - 1);
         context.advance(origin, last);
+        context.add_stamps(last_stamps(&**self.state(), ReadOrder::Regional));
         let token = SessionToken { context };
         let Done { receipt, repeated, entry } = done;
         Ok(Appended { receipt, repeated, regions: 1, token, entry })

@@ -73,6 +73,8 @@ struct AboutUs {
     spoken: BTreeSet<RegionName>,
     /// Regions whose leaders have yet to say what they have received of this log.
     awaited: Vec<RegionName>,
+    /// Regions whose leaders have said that to this process.
+    recalled: BTreeSet<RegionName>,
     /// Regions that had not answered when this process stopped listening.
     unheard: Vec<RegionName>,
     /// Regions that now have another incarnation than the one that this region knows.
@@ -144,12 +146,21 @@ impl Inlet {
             && about_us.times.regions().any(|told| told == region)
     }
 
+    /// Returns true if `region` has told this process, at any time, what it holds of this log.
+    pub(super) fn has_ever_answered(&self, region: &RegionName) -> bool {
+        let about_us = self.about_us.lock();
+        about_us.recalled.contains(region)
+            || (about_us.spoken.contains(region) && !about_us.awaited.contains(region))
+    }
+
     pub(super) fn await_leaders(&self, regions: &[RegionName]) {
         self.about_us.lock().awaited = regions.to_vec();
     }
 
     pub(super) fn hear_leader(&self, region: &RegionName) {
-        self.about_us.lock().awaited.retain(|other| other != region);
+        let mut about_us = self.about_us.lock();
+        about_us.awaited.retain(|other| other != region);
+        about_us.recalled.insert(region.clone());
         self.offered.notify_one();
     }
 

@@ -46,6 +46,7 @@ pub mod state;
 mod tally;
 mod terms;
 mod throttle;
+mod timer_holds;
 mod trusted_clock;
 mod upkeep;
 mod wishes;
@@ -65,7 +66,7 @@ pub use memory::ShardMemory;
 pub use open::{ArchiveTimes, OpenError, ShardConfig, ShardParts};
 pub use payloads::{Incomplete, named_categories};
 pub(crate) use payloads::{caution, was_holder};
-pub use recall::LAST_RECEIVED;
+pub use recall::{DOUBTS_ITS_LOG_FOR, LAST_RECEIVED};
 pub use repair::Integrity;
 pub use rules::{GroupStep, GroupSteps, converge_rules, group_place};
 pub use siblings::Siblings;
@@ -113,6 +114,10 @@ struct Inner {
     /// Gossip, for as long as the leader's task runs.
     gossip: Weak<watch::Receiver<Option<Gossip>>>,
     clock: Arc<dyn Clock>,
+    /// Monotonic time at which the shard was opened.
+    opened: std::time::Duration,
+    /// Holds on timers, and the number of their records that were read.
+    timer_holds: Mutex<Option<(u64, anabranch_core::timer::holds::Holds)>>,
     scheme: Arc<dyn Scheme>,
     jobs: mpsc::Sender<Job>,
     /// Room for the bytes of the appends that wait in `jobs`.

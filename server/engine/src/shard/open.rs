@@ -335,6 +335,8 @@ impl Shard {
         let tasks = Mutex::new(tasks);
         let inner = Inner {
             id: config.shard,
+            opened: parts.clock.monotonic(),
+            timer_holds: Default::default(),
             state,
             raft,
             log,

@@ -31,6 +31,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// Shortest and longest pause between two tries.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 
+/// Time after its start for which a node writes nothing by itself, unless all other members have answered.
+pub const DOUBTS_ITS_LOG_FOR: Duration = Duration::from_secs(120);
+
 /// Comparison of this region's events with their copies in other regions, for one leadership.
 pub(super) struct Recall {
     pub(super) own: Origin,
@@ -144,6 +147,21 @@ impl Shard {
             head.encode(&mut answer);
         }
         Ok(answer.into())
+    }
+
+    /// Returns the members that this node still waits for before it fires timers or enforces retention.
+    ///
+    /// Its disk may be an older copy, and any new event would then fork the log. A client cannot wait for long, but this
+    /// work can.
+    pub fn awaited_since_start(&self) -> Vec<RegionName> {
+        let inner = &self.inner;
+        if inner.clock.monotonic().saturating_sub(inner.opened) >= DOUBTS_ITS_LOG_FOR {
+            return Vec::new();
+        }
+        let own = self.raft().identity().region();
+        let mut members = self.state().region(|region| region.members().to_vec());
+        members.retain(|other| other != own && !inner.inlet.has_ever_answered(other));
+        members
     }
 
     /// Returns the regions that had not answered when this process stopped listening, and began to write.

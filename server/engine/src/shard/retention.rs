@@ -34,6 +34,9 @@ impl Shard {
         let mut parked = BTreeMap::new();
         loop {
             sleep(SWEEP_EVERY).await;
+            if !self.awaited_since_start().is_empty() {
+                continue;
+            }
             let has_work = self.state().region(|region| {
                 region.inactive().is_none() && region.retention().rules().next().is_some()
             });

@@ -1,6 +1,6 @@
 //! The line that an export writes for an event.
 
-use anabranch_client::Event;
+use anabranch_client::{AppendPart, Event};
 use anabranch_core::happened::{REGION_KEY, TIME_KEY};
 use anabranch_core::query::drop_condition;
 
@@ -9,7 +9,7 @@ use super::{Entry, Source, old_import, take_holders};
 impl Entry {
     /// Converts an event to an entry. An event that was imported keeps the time and region of its first
     /// import.
-    pub fn of(event: Event) -> Self {
+    pub fn of(event: Event, part: Option<AppendPart>) -> Self {
         let (unix_ms, region) = old_import::happened(&event)
             .unwrap_or_else(|| (event.happened_ms(), event.dot.origin.region.to_string()));
         let id = Some(event.id());
@@ -20,7 +20,9 @@ impl Entry {
         let region = metadata.remove(REGION_KEY).unwrap_or(region);
         let source = source.map(|source| {
             let anabranch_client::Source { context, identity, place } = *source;
-            Source { dot, stamp, place, context, identity }
+            let (index, producer) =
+                (part.map(|part| part.index), part.and_then(|part| part.producer));
+            Source { dot, stamp, place, context, identity, index, producer }
         });
         Self {
             region,

@@ -1,7 +1,8 @@
 //! The source of an exported event, and its form in a line.
 
+use anabranch_client::{ProducerId, ProducerTag};
 use anabranch_core::{Context, Dot, EventId, Incarnation, Origin, Seq, ShardId, Stamp};
-use anabranch_server::hex::from_hex;
+use anabranch_server::hex::{from_hex, to_hex};
 use serde::{Deserialize, Serialize};
 
 /// Facts about an event in the installation that exported it.
@@ -18,6 +19,10 @@ pub struct Source {
     pub context: Context,
     /// Identity that the event shares with its retry in another region.
     pub identity: EventId,
+    /// Number of events before it in its append. Files of releases before 0.5.0 lack it.
+    pub index: Option<u64>,
+    /// Retry key of its append.
+    pub producer: Option<ProducerTag>,
 }
 
 impl Source {
@@ -39,6 +44,10 @@ struct Texts {
     place: Option<String>,
     context: Vec<String>,
     identity: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    producer: Option<String>,
 }
 
 /// Field of a source that is not valid.
@@ -47,13 +56,16 @@ struct Texts {
 pub struct BadField(&'static str);
 
 impl From<Source> for Texts {
-    fn from(Source { dot, stamp, place, context, identity }: Source) -> Self {
+    fn from(Source { dot, stamp, place, context, identity, index, producer }: Source) -> Self {
         Self {
             dot: dot_text(&dot.origin, dot.seq),
             stamp: stamp.0.to_string(),
             place: (place != stamp).then(|| place.0.to_string()),
             context: context.iter().map(|(origin, seq)| dot_text(origin, seq)).collect(),
             identity: identity.to_string(),
+            index,
+            producer: producer
+                .map(|tag| format!("{}/{}/{}", to_hex(&tag.id.0), tag.epoch, tag.sequence)),
         }
     }
 }
@@ -71,16 +83,21 @@ impl TryFrom<Texts> for Source {
             place: stamp(texts.place.as_ref().unwrap_or(&texts.stamp), "place")?,
             context: context.ok_or(BadField("context"))?,
             identity: parse_id(&texts.identity).ok_or(BadField("identity"))?,
+            index: texts.index,
+            producer: texts
+                .producer
+                .map(|text| parse_producer(&text).ok_or(BadField("producer")))
+                .transpose()?,
         })
     }
 }
 
 /// Writes a dot with its whole incarnation. Its `Display` shortens that.
-fn dot_text(origin: &Origin, seq: Seq) -> String {
+pub(crate) fn dot_text(origin: &Origin, seq: Seq) -> String {
     format!("{}/{}/{}:{seq}", origin.region, origin.incarnation, origin.shard)
 }
 
-fn parse_dot(text: &str) -> Option<(Origin, Seq)> {
+pub(crate) fn parse_dot(text: &str) -> Option<(Origin, Seq)> {
     let (region, rest) = text.split_once('/')?;
     let (incarnation, rest) = rest.split_once('/')?;
     let (shard, seq) = rest.split_once(':')?;
@@ -90,6 +107,12 @@ fn parse_dot(text: &str) -> Option<(Origin, Seq)> {
         shard: ShardId(shard.parse().ok()?),
     };
     Some((origin, Seq(seq.parse().ok()?)))
+}
+
+fn parse_producer(text: &str) -> Option<ProducerTag> {
+    let [id, epoch, sequence] = *Vec::from_iter(text.split('/')) else { return None };
+    let sequence = sequence.parse().ok().filter(|sequence| *sequence > 0)?;
+    Some(ProducerTag { id: ProducerId(parse_id(id)?.0), epoch: epoch.parse().ok()?, sequence })
 }
 
 /// Reads a UUID, with or without its dashes.

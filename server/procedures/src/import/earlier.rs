@@ -17,8 +17,10 @@ use super::gone::Gone;
 use super::identity::{Content, content, content_in_first_release, content_today, is_marked};
 use super::originals::Originals;
 use super::replay::{Checked, Step};
+use super::tail::is_replayed;
 use super::{Remarks, half, own};
 use crate::history::Entry;
+use crate::replay::Tail;
 
 /// Number of events that can be read in the time of one call.
 pub const EVENTS_OF_A_CALL: u64 = 100;
@@ -54,6 +56,8 @@ pub struct Earlier {
     /// Lines that stand for such events.
     pub purged_lines: BTreeSet<u64>,
     pub gone: Gone,
+    /// Border of the lost lines, if this installation has written the file.
+    pub tail: Option<Tail>,
     originals: Originals,
     /// Number of placeholders in the streams of the file.
     withheld: u64,
@@ -80,7 +84,9 @@ impl Earlier {
         if held.iter().any(|(origin, _)| file.has_origin(origin)) {
             for entry in file.open() {
                 let entry = entry?;
-                if own::Fate::of(&entry) == own::Fate::Appended && self.originals.note(&entry, held)
+                if own::Fate::of(&entry) == own::Fate::Appended
+                    && !self.is_lost(&entry)
+                    && self.originals.note(&entry, held)
                 {
                     self.streams.entry(entry.stream).or_default();
                 }
@@ -89,11 +95,19 @@ impl Earlier {
         Ok(())
     }
 
+    /// Returns true if this installation has written a line and lost it.
+    pub fn is_lost(&self, entry: &Entry) -> bool {
+        is_replayed(self.tail.as_ref(), entry)
+    }
+
     /// Returns true if a line was exported from an event that the region holds or has deleted, or if its event is purged.
+    /// Also true for a lost line, about which the replay decides.
     pub fn is_left_out(&self, entry: &Entry) -> bool {
         let is_deleted = self.purged.contains_key(&entry.stream)
             || entry.id.is_some_and(|id| self.gone.has(&entry.stream, id));
-        self.originals.has(entry, is_deleted) || self.purged_lines.contains(&entry.line)
+        self.is_lost(entry)
+            || self.originals.has(entry, is_deleted)
+            || self.purged_lines.contains(&entry.line)
     }
 
     /// Finds the lines that are stored. The region holds `events` events.
@@ -144,9 +158,7 @@ impl Earlier {
         if let Some(id) = self.lines.get(&step.entry.line) {
             step.id = *id;
             step.is_stored = true;
-        } else if self.displaced.contains(&step.entry.line)
-            || self.originals.is_id_taken(&step.entry)
-        {
+        } else if self.displaced.contains(&step.entry.line) {
             step.id = instead_of(step.id);
         }
         step.is_gone =

@@ -5,7 +5,7 @@
 use std::collections::{HashMap, HashSet};
 
 use anabranch_client::Event;
-use anabranch_core::{Context, Dot, EventId, Stamp};
+use anabranch_core::{Context, Dot, Stamp};
 
 use super::identity::meaning;
 use crate::history::Entry;
@@ -17,8 +17,6 @@ pub struct Originals {
     /// A forgotten one has no content.
     wanted: HashMap<Dot, (String, Stamp, Option<blake3::Hash>)>,
     found: HashSet<Dot>,
-    /// Dots that name another event of the same stream here, because their region has forked.
-    reused: HashSet<Dot>,
 }
 
 impl Originals {
@@ -38,20 +36,13 @@ impl Originals {
     pub fn compare(&mut self, event: &Event) {
         let line = self.wanted.remove(&event.dot).filter(|(stream, ..)| *stream == event.stream);
         let Some((_, stamp, hash)) = line else { return };
-        if stamp != event.stamp {
-            self.reused.insert(event.dot.clone());
-        } else if event.is_forgotten()
-            || event.is_withheld()
-            || hash.is_none_or(|hash| hash == meaning(&event.kind, &event.payload))
+        let has_no_payload = event.is_forgotten() || event.is_withheld();
+        if stamp == event.stamp
+            && (has_no_payload
+                || hash.is_none_or(|hash| hash == meaning(&event.kind, &event.payload)))
         {
             self.found.insert(event.dot.clone());
         }
-    }
-
-    /// Returns true if the id of a line follows from its dot, and another event of its stream has that dot.
-    pub fn is_id_taken(&self, entry: &Entry) -> bool {
-        dot_of(entry)
-            .is_some_and(|dot| self.reused.contains(dot) && entry.id == Some(EventId::of_dot(dot)))
     }
 
     /// Returns true if the event of a line is here, or was here until it `is_deleted`.

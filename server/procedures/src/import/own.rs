@@ -65,7 +65,9 @@ impl Fate {
             Some(Partitions) => Self::Partitions,
             Some(Group(_) | Savepoint | Prepared | Timer | ProtocolState) => Self::Progress,
             Some(Retention) if entry.kind == retention::RULE_SET => Self::Rule,
-            Some(Regions | Access | Audit | Heartbeat | Retention | Forgotten) => Self::Dropped,
+            Some(Regions | Access | Audit | Heartbeat | Retention | Forgotten | TimerHolds) => {
+                Self::Dropped
+            }
             None | Some(Definition(_) | Policy(_) | Topic(_) | Metadata | Unknown) => {
                 Self::of_event(entry)
             }
@@ -170,6 +172,13 @@ impl Own {
         }
     }
 
+    /// Forgets the records that are either here or replayed, because this installation has written them.
+    pub fn leave_to_replay(&mut self) {
+        (self.progress, self.rules) = (0, 0);
+        self.schemas.clear();
+        self.tombstones.clear();
+    }
+
     /// Returns the region that gets the homes and rights of an old one.
     pub fn region_for<'a>(&'a self, old: &'a str) -> &'a str {
         self.regions.get(old).map_or(old, RegionName::as_str)
@@ -200,9 +209,7 @@ impl Own {
         self.schemas.values()
     }
 
-    /// Closes streams, declares the final homes, and names what stays behind.
-    ///
-    /// A category or stream that already has a home here keeps it, so this can be repeated.
+    /// Closes streams, and names what stays behind.
     pub async fn settle(&self, client: &Client, remarks: &mut Remarks) {
         remarks.count(
             self.progress,
@@ -225,6 +232,10 @@ impl Own {
                  elements are as they were inserted"
             ));
         }
+    }
+
+    /// Declares the final homes. A category or stream that already has a home here keeps it, so this can be repeated.
+    pub async fn declare_homes(&self, client: &Client, remarks: &mut Remarks) {
         for (category, declared) in self.homes.categories() {
             let home = self.region_for(declared.home.region.as_str());
             if let Err(error) = self.declare(&client.classes(), category, home, remarks).await {

@@ -79,6 +79,11 @@ impl Checked {
         self.ends.contains_key(&Some(origin.clone()))
     }
 
+    /// Returns each origin, with the number of its last event.
+    pub fn origins(&self) -> impl Iterator<Item = (&Origin, Seq)> {
+        self.ends.iter().filter_map(|(origin, (last, _))| Some((origin.as_ref()?, (*last)?)))
+    }
+
     /// Begins a replay from the first event.
     pub fn replay(&self) -> Result<Replay, HistoryError> {
         let mut replay = Replay::default();
@@ -116,6 +121,8 @@ pub struct Step {
     pub is_concurrent: bool,
     /// True if another region has written the same request. The two counted once, so this one is left out.
     pub is_retry: bool,
+    /// True if another region has written an event with its identity, so that it gets another id.
+    pub has_twin: bool,
 }
 
 impl Step {
@@ -123,7 +130,15 @@ impl Step {
     pub fn alone(entry: Entry) -> Self {
         let given = own::id_for_lists(&entry).or(entry.id);
         let id = given.unwrap_or_else(|| Ids::of(&entry).at(entry.line));
-        Self { entry, id, is_stored: false, is_gone: false, is_concurrent: false, is_retry: false }
+        Self {
+            entry,
+            id,
+            is_stored: false,
+            is_gone: false,
+            is_concurrent: false,
+            is_retry: false,
+            has_twin: false,
+        }
     }
 }
 
@@ -189,6 +204,7 @@ impl Replay {
                 other == content && (kind != rights::EVENT_TYPE || is_marked(&step.entry));
             // One region accepts an id only once in a stream.
             step.id = EventId::of_dot(&source.dot);
+            step.has_twin = true;
         }
     }
 

@@ -200,6 +200,21 @@ impl Plan {
         })
     }
 
+    /// Sets the rules that this installation has lost. The replay lists the events of one that is refused.
+    pub async fn set_again(&self, client: &Client, remarks: &mut Remarks) -> Result<()> {
+        for (name, holders, _) in self.after.iter().filter(|(name, ..)| !self.before.has(name)) {
+            // It had accepted the existing events before.
+            match client.set_residency(name, holders.names()).keep_existing(true).await {
+                Ok(_) => remarks.note(&format!("{name} is held in {holders}")),
+                Err(Refused(error)) => {
+                    remarks.lose(&format!("the residency rule {name} {holders}: {error}"))
+                }
+                Err(Unknown(error)) => return Err(explain(error)),
+            }
+        }
+        Ok(())
+    }
+
     /// Sets the rules that are new here.
     pub async fn set(&self, client: &Client, remarks: &Remarks) -> Result<()> {
         for (name, holders, _) in self.after.iter().filter(|(name, ..)| !self.before.has(name)) {

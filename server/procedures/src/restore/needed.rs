@@ -34,7 +34,7 @@ impl Needed {
         Ok(())
     }
 
-    fn note_command(&self, command: &Command) {
+    pub(super) fn note_command(&self, command: &Command) {
         self.keys.note(command, None);
         for placed in command.bundles().iter().filter(|placed| placed.bundle.has_resident()) {
             for holders in placed.bundle.events().iter().filter_map(|event| event.withheld()) {

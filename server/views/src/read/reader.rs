@@ -391,7 +391,9 @@ impl<V: View> Reader<V> {
                 cursor.with_given(before.clone(), given.cursor.clone())
             }
         });
-        Frame { content, cursor, token: SessionToken { context: given.token.clone() } }
+        let mut context = given.token.clone();
+        context.add_stamps(self.span.iter().flat_map(|view| last_stamps(view, self.spec.order)));
+        Frame { content, cursor, token: SessionToken { context } }
     }
 
     fn given(&mut self) -> &mut Given {

@@ -66,6 +66,11 @@ impl Access {
             .map(|(.., change)| (&change.holder, &change.setting))
     }
 
+    /// Returns the last change of each setting, also if it is a removal.
+    pub fn changes(&self) -> impl Iterator<Item = &(Stamp, Dot, Change)> {
+        self.last.values()
+    }
+
     /// Returns the settings of a user or a role.
     pub fn of(&self, holder: Holder) -> impl Iterator<Item = &Setting> {
         let changes =

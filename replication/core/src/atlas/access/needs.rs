@@ -85,8 +85,12 @@ impl Need {
             }
             Timer => {
                 let streams = Streams::Stream(timer::target_of(stream).to_owned());
-                Self { rules: vec![Verb::Append.on(streams)], audit: None }
+                let mut rules = vec![Verb::Append.on(streams)];
+                // Apart from the home, only the replay of lost events fires a timer.
+                rules.extend((!timer::is_of_clients(kind)).then_some(Rule::OPERATE));
+                Self { rules, audit: None }
             }
+            TimerHolds => audited(vec![Rule::OPERATE]),
             Forgotten => {
                 // A subject can have events in any stream.
                 audited(vec![Verb::Delete.on(Streams::ALL)])

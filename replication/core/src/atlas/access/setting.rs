@@ -174,7 +174,8 @@ impl Change {
         }
     }
 
-    pub(super) fn key(&self) -> (Holder, String) {
+    /// Returns the holder and the name of the setting. Of two changes with the same key, the later one counts.
+    pub fn key(&self) -> (Holder, String) {
         (self.holder.clone(), self.setting.name())
     }
 }

@@ -10,6 +10,7 @@ use comfy_table::Table;
 use serde_json::{Value, json};
 
 use crate::commands::print::{clean, utc};
+use crate::commands::repair::held_timers;
 use crate::commands::status::table;
 
 /// Describes a change that was made. `status` is from after it.
@@ -118,6 +119,17 @@ fn waiting(groups: &[String]) -> String {
         "\nConsumer groups with their home there wait while it is away, such as: {}. To move one: anabranch \
          groups move --force",
         clean(&groups.join(", "))
+    )
+}
+
+/// Describes what a removal would do to the overdue timers.
+pub fn overdue(timers: u64, are_held: bool) -> String {
+    if are_held {
+        return format!("{timers} timers are overdue, and would stay held.");
+    }
+    format!(
+        "{timers} timers are overdue, and would fire at once, even if a lost event has cancelled them. If you may find \
+         the disks, add --hold-timers."
     )
 }
 
@@ -301,6 +313,7 @@ pub fn summary(status: &StatusResponse) -> String {
         text += &format!("\n{} is {}: {why}", region.region, part_for_people(&region.part));
     }
     text.extend(losses(status).map(|(_, loss)| loss));
+    text.extend(held_timers(status).map(|held| format!("\n{held}")));
     if !status.blocked_by.is_empty() {
         text += &format!("\nthe global order waits for {}", status.blocked_by.join(", "));
     }

@@ -4,18 +4,17 @@ use anabranch_client::wire::FetchRequest;
 use anabranch_client::wire::groups_client::GroupsClient;
 
 use super::*;
-use crate::backup::{destroy, edit_config};
-use crate::page::{blocks, run_block};
+use crate::backup::{edit_config, start_when_asked};
+use crate::page::{blocks, run_plan};
 use crate::region::regions_down;
 
 #[tokio::test]
 async fn the_last_of_three_regions_says_why_it_refuses_users_and_goes_on_alone() {
-    let (dir, regions) = regions_down(["asia", "eu", "us"]);
+    let (_dir, regions) = regions_down(["asia", "eu", "us"]);
     let [asia, mut eu, us] =
         Node::start(regions, |config| config.access.cut_off_limit = Span::millis(5_000));
     let config = eu.process.config();
-    let place = dir.path().join("backup").display().to_string();
-    let exports = format!("export ANABRANCH_CONFIG={config} BACKUP={place}");
+    let exports = format!("export ANABRANCH_CONFIG={config}");
     let steps = blocks("docs/runbooks/last-region.md");
     eu.user("alice", &["consume orders", "append orders"]).await;
     us.done("append orders-1 Placed");
@@ -52,13 +51,11 @@ async fn the_last_of_three_regions_says_why_it_refuses_users_and_goes_on_alone()
     let waits = GroupsClient::new(eu.channel(Some("alice"))).fetch(fetch).await.unwrap_err();
     assert!(waits.message().starts_with("group billing waits for its home us"), "{waits:?}");
 
-    run_block(&steps[0], &exports);
-    destroy(&mut eu.process);
+    eu.process.stop();
     edit_config(&eu.process, |text| text.replace("limit = \"30d\"", "limit = \"5s\""));
-    eu.done(&format!("restore {place} --as installation --config {config}"));
-    eu.process.spawn(anabranch::<&str>([]));
+    run_plan(&steps[0], &exports, || start_when_asked(&mut eu.process));
     eu.await_done("append orders-3 Probed --user alice");
-    run_block(&steps[1], &exports);
+    assert!(!eu.done(&format!("regions list --config {config}")).contains("from a backup"));
     eu.root().append("orders-1", event("Sent")).await.unwrap();
     eventually("the global order has each event once", || {
         eu.done("read --all --order global").matches("orders-1@").count() == 3

@@ -14,6 +14,7 @@ mod methods;
 mod quotas;
 mod readers;
 mod recipes;
+mod revoked;
 mod tricks;
 pub mod webhook;
 

@@ -5,6 +5,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::access::webhook::posted_ids;
 use crate::backup::{destroy, roll_back, save_disk};
+use crate::page::run_plan;
 
 const RUNBOOK: &str = "docs/runbooks/region-set-back.md";
 
@@ -96,7 +97,7 @@ fn a_fork_between_members_stays_visible_and_stops_seals_until_the_branches_are_j
     at(&us, "recover --as installation");
     us.start();
     at(&us, "regions remove asia --take-rights");
-    follow_page(RUNBOOK, "remove", &us, "");
+    at(&us, "regions remove eu --take-rights");
     spawn(&mut asia);
     recover_twice(&us, &asia);
     start_empty(&mut asia);
@@ -145,11 +146,21 @@ fn a_branch_that_only_the_forked_region_has_is_joined_with_its_aggregates() {
     refused(&us, "regions rebuild eu --take-rights", "eu holds another branch");
 
     eu.stop();
-    eventually("eu is silent", || try_at(&us, "regions remove eu --take-rights").is_ok());
-    spawn(&mut eu);
-    recover_twice(&us, &eu);
-    start_empty(&mut eu);
-    at(&us, "regions rebuild eu --within 120");
+    let join = blocks(RUNBOOK).into_iter().find(|block| block.contains("--recover-from")).unwrap();
+    let exports = format!(
+        "export ANABRANCH_CONFIG={} ANABRANCH_ENDPOINT={} OLD={}",
+        us.config(),
+        us.endpoint,
+        eu.endpoint
+    );
+    run_plan(&join, &exports, || {
+        eventually("eu is removed", || at(&us, "regions list").contains("removed"));
+        spawn(&mut eu);
+        eventually("its events are back", || !at(&us, "status").contains("timers are held"));
+        start_empty(&mut eu);
+    });
+    let again = at(&us, &format!("regions rebuild eu --recover-from {}", eu.endpoint));
+    assert!(again.contains("equal: all ") && !again.contains("step 2"), "{again}");
     is_resolved([&us, &asia, &eu], 24);
     assert_eq!((0..5).take_while(|_| spends_a_voucher(&us)).count(), 3);
 }
@@ -200,13 +211,77 @@ async fn a_joined_branch_keeps_its_webhook_ids_and_the_other_branch_has_none_of_
     asia.stop();
     us.stop();
     eu.start();
-    (0..2).for_each(|_| pay(&eu, 1));
+    pay(&eu, 1);
+    let full = (0..64).fold(event("Paid"), |new, nth| new.metadata(nth.to_string(), ""));
+    crate::groups::client("eu", &eu).append("account-1", full).await.unwrap();
     done(["aggregate", "do", "account-2", "l insert 1", "--endpoint", &eu.endpoint]);
     let of_the_branch = posted_ids(&eu).await;
     assert_eq!(of_the_branch.len(), 3);
     join_the_branch_of_eu([&mut asia, &mut eu, &mut us]);
+    let new = posted_ids(&us).await;
+    assert_eq!(
+        (new.len(), new.intersection(&of_the_branch).count()),
+        (3, 0),
+        "the branch was acknowledged"
+    );
+    at(&us, "groups reset hook start");
     let all = posted_ids(&us).await;
     assert_eq!((all.len(), all.intersection(&of_the_branch).count()), (6, 3));
+}
+
+#[tokio::test]
+async fn a_session_of_the_other_branch_cannot_expect_a_revision() {
+    let (_dir, [mut asia, mut eu, mut us]) = three_regions();
+    at(&eu, "homes declare account eu --wait");
+    pay(&eu, 3);
+    eu.stop();
+    save_disk(&eu);
+    eu.start();
+    (0..20).for_each(|_| drop(at(&eu, "append probe Probed")));
+    (0..2).for_each(|_| drop(at(&eu, "append account-1 Frozen --regions 3 --within 60")));
+    roll_back(&mut eu);
+    asia.stop();
+    us.stop();
+    eu.start();
+    let forked = crate::groups::client("eu", &eu);
+    forked.append("account-1", [event("Deposited"), event("Deposited")]).await.unwrap();
+    eu.stop();
+    asia.start();
+    us.start();
+    at(&us, "regions remove eu");
+
+    let moved = crate::groups::client("us", &us);
+    moved.session().merge(&forked.session().token()).unwrap();
+    let withdrawn = moved
+        .append("account-1", event("Withdrawn"))
+        .expect(anabranch_client::Expect::Revision(2))
+        .await;
+    assert!(matches!(withdrawn, Err(AppendError::Refused(Refusal::WriteLost(_)))), "{withdrawn:?}");
+    let read = moved.read_stream("account-1").collect().await;
+    assert!(matches!(read, Err(ReadError::WriteLost(_))), "{read:?}");
+    moved.give_up().send().await.unwrap();
+    assert_eq!(moved.read_stream("account-1").collect().await.unwrap().len(), 3);
+}
+
+#[test]
+fn a_timer_does_not_fork_a_region_that_starts_from_older_disks() {
+    let (_dir, [mut asia, mut eu, mut us]) = three_regions();
+    at(&eu, "homes declare account eu --wait");
+    at(&eu, "append account-1 Closed --timer t --delay 4s");
+    eu.stop();
+    save_disk(&eu);
+    eu.start();
+    pay(&eu, 3);
+    roll_back(&mut eu);
+    asia.stop();
+    us.stop();
+    spawn(&mut eu);
+    // Appends wait for 10 s.
+    std::thread::sleep(Duration::from_secs(14));
+    assert_eq!(at(&eu, "read --stream account-1"), "");
+    spawn(&mut asia);
+    spawn(&mut us);
+    at(&us, "regions rebuild eu --within 120");
 }
 
 /// Starts the other regions, removes eu, and recovers its events in us.
@@ -225,7 +300,10 @@ fn recover_twice(member: &Region, sealed: &Region) {
     eventually("the sealed region has a leader", || {
         try_at(member, &format!("regions recover --dry-run --from {}", sealed.endpoint)).is_ok()
     });
-    follow_page(RUNBOOK, "recover", member, &format!("OLD={}", sealed.endpoint));
+    assert!(
+        at(member, &format!("regions recover --from {}", sealed.endpoint))
+            .contains("has forked after event")
+    );
     let again = at(member, &format!("regions recover --from {}", sealed.endpoint));
     assert!(again.ends_with("appended: 0\n"), "{again}");
 }

@@ -71,7 +71,11 @@ async fn retries_outputs_and_commits_are_recovered_once() {
     let recover = format!("regions recover --from {}", eu.endpoint);
     eventually("the lost events are recovered", || try_at(&us, &recover).is_ok());
     assert!(at(&us, &recover).contains("in doubt again"));
-    bill(&client).await;
+    assert_eq!(
+        client.group("billing").describe(None).await.unwrap().lag,
+        0,
+        "the acknowledgement is back"
+    );
     client.commit(&tickets[2]).await.unwrap();
 
     let read = async |stream| client.read_stream(stream).collect().await.unwrap();
@@ -83,6 +87,7 @@ async fn retries_outputs_and_commits_are_recovered_once() {
     }
     assert_eq!(counts, [1; 6]);
     assert_eq!(read("note-1").await[0].happened_ms(), noted_ms);
+    assert!(read("note-full").await[0].metadata.contains_key("recovered-from"));
 }
 
 #[tokio::test]
@@ -152,8 +157,11 @@ async fn an_append_is_recovered_whole_or_not_at_all() {
     assert_eq!(are_together, [(true, 1), (true, 0), (true, 1)], "{again}");
     let loan = &read("loan-1").await[0];
     assert!(loan.is_forgotten() && loan.payload.is_empty());
-    assert!(again.contains("count-scans  Counted  left out: with another event"), "{again}");
-    assert!(again.contains("it is a deletion") && again.ends_with("appended: 0\n"), "{again}");
+    assert!(again.contains("count-scans  Counted  left out: only its holders"), "{again}");
+    assert!(
+        again.contains("$stream-deleted  is there already") && again.ends_with("appended: 0\n"),
+        "{again}"
+    );
 }
 
 #[test]
@@ -173,7 +181,8 @@ fn the_operator_is_warned_of_a_lost_revocation_and_of_streams_that_went_on() {
     eu.spawn(anabranch::<&str>([]));
     let recover = format!("regions recover --dry-run --from {} -e {}", eu.endpoint, us.endpoint);
     eventually("the sealed region answers", || run(recover.split(' ')).status.success());
-    let said = text(&run(recover.split(' ')).stderr);
-    assert!(said.contains("with eu for: role temps\n"), "{said}");
+    let output = run(recover.split(' '));
+    let said = text(&output.stdout) + &text(&output.stderr);
+    assert!(said.contains("role temps loses: read copy  repeated\n"), "{said}");
     assert!(said.contains("may contradict them: copy-1\n"), "{said}");
 }

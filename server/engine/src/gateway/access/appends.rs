@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anabranch_core::atlas::access::{AUDIT, Change, Need, SETTINGS_MAX, STREAM, Streams, Verb};
 use anabranch_core::event::category;
+use anabranch_core::happened::RECOVERED_KEY;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::prepared::STAGED_PREFIX;
 use anabranch_core::query::Within;
@@ -148,8 +149,9 @@ fn check_own(shard: &Shard, event: &Event) -> Result<(), Invalid> {
             0,
         ));
     }
-    if event.stream.starts_with(timer::PREFIX)
-        && ![timer::SCHEDULED, timer::CANCELLED].contains(&&*event.kind)
+    let is_replayed = [timer::FIRED, timer::DROPPED].contains(&&*event.kind)
+        && event.metadata.contains_key(RECOVERED_KEY);
+    if event.stream.starts_with(timer::PREFIX) && !timer::is_of_clients(&event.kind) && !is_replayed
     {
         let problem = "belongs to a timer, which clients can only schedule or cancel";
         return Err(Invalid::new("events.stream", problem, 0, 0));

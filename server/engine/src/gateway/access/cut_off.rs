@@ -11,6 +11,7 @@ use anabranch_core::{Event, Refusal};
 use tokio::time::{Instant, sleep};
 
 use crate::gateway::Gateway;
+use crate::shard::{DOUBTS_ITS_LOG_FOR, Shard};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Number of heartbeats within the limit.
@@ -26,8 +27,14 @@ impl Gateway {
         )))
     }
 
-    /// Returns the reason and the remedy if that time is over.
+    /// Returns the reason and the remedy if that time is over, or if a restore has yet to repeat revocations.
     pub fn why_no_users(&self) -> Option<String> {
+        if self.is_restoring() {
+            return Some(
+                "this node was restored, and serves users once its region accepts appends"
+                    .to_owned(),
+            );
+        }
         self.time_left_for_users()?.is_zero().then(|| format!(
             "this node of {} serves no users, because it has not heard from a majority of the regions within \
              access.cut-off-limit; restore the links, or raise the limit (docs/runbooks/last-region.md)",
@@ -46,7 +53,8 @@ impl Gateway {
         let mut said = Ok(());
         loop {
             sleep(LOOK_EVERY).await;
-            let is_due = self.time_left_for_users().is_some_and(|left| limit - left >= pause)
+            let is_due = |left| limit - left >= pause && !may_fork(shard, left);
+            let is_due = self.time_left_for_users().is_some_and(is_due)
                 && last.is_none_or(|last| last.elapsed() >= pause);
             if is_due {
                 let stream = format!("{HEARTBEAT}-{}", self.identity().region());
@@ -73,4 +81,12 @@ impl Gateway {
             said = now;
         }
     }
+}
+
+/// Returns true if a heartbeat could fork a log that was rolled back, and can wait. It cannot if another region would
+/// answer it, and users are about to be refused.
+fn may_fork(shard: &Shard, left: Duration) -> bool {
+    let awaited = shard.awaited_since_start().len();
+    let others = shard.state().region(|region| region.members().len().saturating_sub(1));
+    awaited > 0 && (awaited == others || left > DOUBTS_ITS_LOG_FOR)
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anabranch_base::env::blocking;
 use anabranch_base::keys::{Plain, plain};
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::sequencer::Submission;
-use anabranch_core::timer::{self, AT_KEY, DROPPED, FIRED};
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_core::timer::{self, AT_KEY, DROPPED, FIRED, holds};
 use anabranch_core::{Event, Refusal, Region, Request};
 use anabranch_log::store::PlacedEvent;
 use anabranch_views::read::groups::by_dots;
@@ -47,6 +47,9 @@ impl From<AppendError> for Unfired {
     fn from(error: AppendError) -> Self {
         match error {
             AppendError::Refused(Refusal::Forgetful { why, .. }) => Self::Later(why),
+            AppendError::Refused(Refusal::WrongRevision { .. }) => {
+                Self::Later("a hold has changed".to_owned())
+            }
             AppendError::Refused(refusal)
                 if !refusal.retryable() || matches!(refusal, Refusal::HomeUnconfirmed { .. }) =>
             {
@@ -69,12 +72,17 @@ struct Sweep {
     /// Stuck timer that was last logged. Only the first one of a sweep is logged, and only if it is another one.
     logged: Option<String>,
     has_stuck: bool,
+    /// Number of the records of holds that were read. A further one makes the sequencer refuse the firing.
+    holds: u64,
 }
 
 impl Gateway {
     /// Fires the timers of a shard while this node leads it. Never returns.
     #[anabranch_base::boxed]
     pub async fn fire_timers(self, shard: Shard) {
+        // The status shows the holds only after their first read. If that fails, the next firing tries again.
+        let of = shard.clone();
+        drop(blocking(move || of.timer_holds()).await);
         let mut summary = shard.timers().summary();
         let mut leadership = shard.raft().leadership();
         let mut sweep = Sweep::default();
@@ -107,8 +115,26 @@ impl Gateway {
         }
     }
 
+    /// Fails while timers must wait. Otherwise returns the number of the records of holds.
+    async fn check_not_held(&self, shard: &Shard) -> Result<u64, String> {
+        if self.is_restoring() || !shard.awaited_since_start().is_empty() {
+            return Err("the node has just started".to_owned());
+        }
+        let (mut records, mut holds) = shard.known_timer_holds();
+        if shard.state().region(|region| revisions(region, holds::STREAM)) != records {
+            let shard = shard.clone();
+            (records, holds) =
+                blocking(move || shard.timer_holds()).await.map_err(|error| error.to_string())?;
+        }
+        if holds.iter().next().is_some() && !planted::is(Bug::TimerHoldIgnored) {
+            return Err("they are held".to_owned());
+        }
+        Ok(records)
+    }
+
     /// Fires the timers that are due.
     async fn sweep(&self, shard: &Shard, sweep: &mut Sweep, now_ms: u64) -> Result<(), String> {
+        sweep.holds = self.check_not_held(shard).await?;
         let began = Instant::now();
         let restarts = sweep.restart_at.is_none_or(|at| at <= began);
         if restarts {
@@ -143,9 +169,11 @@ impl Gateway {
         let mut ended = 0;
         let mut parts = Vec::from_iter((!batch.is_empty()).then_some(batch));
         while let Some(part) = parts.pop() {
-            let mut fired = self.fire(shard, part).await;
+            let mut fired = self.fire(shard, part, sweep.holds).await;
             if let ([timer], Err(Unfired::Refused(Refusal::Tombstoned { .. }))) = (part, &fired) {
-                fired = self.append_endings(vec![dropped(timer, "the stream is closed")]).await;
+                fired = self
+                    .append_endings(vec![dropped(timer, "the stream is closed")], sweep.holds)
+                    .await;
             }
             let why = match fired {
                 Ok(()) => {
@@ -173,17 +201,19 @@ impl Gateway {
         Ok(ended)
     }
 
-    async fn fire(&self, shard: &Shard, timers: &[Timer]) -> Result<(), Unfired> {
+    async fn fire(&self, shard: &Shard, timers: &[Timer], holds: u64) -> Result<(), Unfired> {
         let (state, timers) = (Arc::clone(shard.state()), timers.to_vec());
         let events = blocking(move || firing(&state, &timers)).await;
-        self.append_endings(events.map_err(Unfired::Unreadable)?).await
+        self.append_endings(events.map_err(Unfired::Unreadable)?, holds).await
     }
 
-    async fn append_endings(&self, events: Vec<Event>) -> Result<(), Unfired> {
+    async fn append_endings(&self, events: Vec<Event>, holds: u64) -> Result<(), Unfired> {
         let call = Call::new(self.own_pass(), Some(APPEND_WITHIN)).checked();
         // Another node has not checked this node's clock, and another region may not hold the payloads.
         let call = Call { is_forwarded: true, stays_in_region: true, ..call };
-        let submission = Submission::from(Request { producer: None, events });
+        let mut submission = Submission::from(Request { producer: None, events });
+        let expected = holds.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
+        submission.expectations.push(Expectation { stream: holds::STREAM.to_owned(), expected });
         self.append(call, submission.into())
             .await
             .map(drop)

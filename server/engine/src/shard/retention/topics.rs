@@ -35,7 +35,7 @@ impl Shard {
         loop {
             sleep(SWEEP_EVERY).await;
             let mut known = std::mem::take(&mut cleaners);
-            if !self.raft().leadership().borrow().ready {
+            if !self.raft().leadership().borrow().ready || !self.awaited_since_start().is_empty() {
                 continue;
             }
             let origin = self.state().region(|region| region.origin().cloned());

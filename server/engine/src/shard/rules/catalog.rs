@@ -54,7 +54,9 @@ impl Setting {
             }
             Schema(_) | Residency(_) => (None, 0),
             Regions | Access | Audit | Heartbeat | Topic(_) | Partitions | Metadata | Forgotten
-            | Group(_) | Savepoint | Prepared | Timer | ProtocolState | Unknown => return None,
+            | Group(_) | Savepoint | Prepared | Timer | TimerHolds | ProtocolState | Unknown => {
+                return None;
+            }
         };
         // A slice would keep the whole entry in memory.
         let event = Event::bare(stream.to_owned(), kind, Bytes::copy_from_slice(payload));
@@ -79,8 +81,8 @@ fn is_document(system: SystemStream<'_>) -> bool {
     match system {
         Definition(_) | Policy(_) | Schema(_) | Residency(_) => true,
         Regions | Access | Audit | Heartbeat | Home(_) | Topic(_) | Partitions | Retention
-        | Metadata | Forgotten | Group(_) | Savepoint | Prepared | Timer | ProtocolState
-        | Unknown => false,
+        | Metadata | Forgotten | Group(_) | Savepoint | Prepared | Timer | TimerHolds
+        | ProtocolState | Unknown => false,
     }
 }
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anabranch_client::Event;
-use anabranch_core::timer;
+use anabranch_core::happened::{RECOVERY_BYTES, RECOVERY_KEYS};
+use anabranch_core::{Limits, timer};
 use anabranch_server::env::{Clock, SystemClock};
 use anyhow::{Context, Result, bail};
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -12,7 +13,7 @@ use reqwest::{Client, Response, Url, redirect};
 use super::signing::Secrets;
 use crate::commands::WrongUsage;
 use crate::commands::print::as_json;
-use crate::recovered::{first_id, has_room};
+use crate::recovered::first_id;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// Bytes of an answer that are read, so that its connection can be used again.
@@ -118,6 +119,14 @@ fn webhook_id(event: &Event) -> String {
     hasher.finalize().to_hex()[..32].to_owned()
 }
 
+/// Returns true if a copy that release 0.4.0 made of the event had room for its time. The answer is the same for a copy.
+fn has_room(event: &Event) -> bool {
+    let own = event.metadata.iter().filter(|(key, _)| !RECOVERY_KEYS.contains(&key.as_str()));
+    let sizes: Vec<usize> = own.map(|(key, value)| key.len() + value.len()).collect();
+    sizes.len() + RECOVERY_KEYS.len() <= Limits::DEFAULT.metadata_entries
+        && sizes.iter().sum::<usize>() + RECOVERY_BYTES <= Limits::DEFAULT.metadata_bytes
+}
+
 fn unanswered(error: reqwest::Error) -> Failure {
     // After the connection is made, the event may be the one that makes the target hang or crash.
     let cause = if error.is_connect() {
@@ -160,9 +169,21 @@ mod tests {
         assert_ne!(webhook_id(&at(1_800_000_000_000)), webhook_id(&at(1_800_000_000_001)));
 
         let lost = at(1_800_000_000_000);
-        let mut copy = Event { own_id: Some(EventId([1; 16])), ..lost.clone() };
-        crate::recovered::note_ids(&mut copy, lost.id(), EventId([1; 16]));
+        let copy_of = |lost: &Event, id| {
+            let mut copy = lost.clone();
+            crate::recovered::note_id(&mut copy, id);
+            Event { own_id: Some(id), ..copy }
+        };
+        let copy = copy_of(&lost, EventId([1; 16]));
         assert_eq!(webhook_id(&copy), webhook_id(&lost));
+        assert_eq!(
+            webhook_id(&copy_of(&copy, EventId([3; 16]))),
+            webhook_id(&lost),
+            "it is lost twice"
+        );
+        let metadata = (0..64).map(|nth| (nth.to_string(), String::new())).collect();
+        let full = Event { metadata, ..lost.clone() };
+        assert_eq!(webhook_id(&copy_of(&full, EventId([1; 16]))), webhook_id(&full));
         let with_its_metadata = Event { own_id: Some(EventId([2; 16])), ..copy };
         assert_ne!(webhook_id(&with_its_metadata), webhook_id(&lost));
     }

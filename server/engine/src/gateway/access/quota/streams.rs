@@ -156,7 +156,7 @@ fn has_author(shard: ShardId, stream: &str) -> bool {
         ProtocolState => kafka::is_ledger(stream),
         Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Home(_) | Schema(_)
         | Topic(_) | Residency(_) | Partitions | Retention | Metadata | Forgotten | Timer
-        | Unknown => false,
+        | TimerHolds | Unknown => false,
     })
 }
 

@@ -1,0 +1,106 @@
+//! No repair brings revoked access back.
+
+use anabranch_server::utc::utc;
+
+use super::*;
+use crate::backup::destroy;
+
+const NEW_PASSWORD: &str = "another horse";
+
+async fn add_users(node: &Node) {
+    for name in ["eve", "bob", "ada"] {
+        node.user(name, &["read *"]).await;
+    }
+}
+
+async fn lock_out(node: &Node) {
+    node.done("access remove user eve");
+    node.root().change_access([password("bob", NEW_PASSWORD)]).await.unwrap();
+    node.user("mallory", &["read *"]).await;
+}
+
+/// Returns the users who can read with their first password.
+fn readers(node: &Node) -> Vec<&'static str> {
+    let reads =
+        |name: &&str| node.run(&format!("read --stream probe --user {name}")).status.success();
+    ["eve", "bob", "mallory", "ada"].into_iter().filter(reads).collect()
+}
+
+#[tokio::test]
+async fn a_restore_to_an_earlier_time_keeps_users_out_from_its_first_answer_on() {
+    let (dir, mut eu) = Node::alone();
+    let (place, config) = (dir.path().join("backup").display().to_string(), eu.process.config());
+    add_users(&eu).await;
+    let good_ms = eu.root().append("order-1", event("Placed")).await.unwrap().stamp.unix_ms();
+    while eu.root().append("order-2", event("Bad")).await.unwrap().stamp.unix_ms() == good_ms {}
+    lock_out(&eu).await;
+    eu.done(&format!("backup create {place} --config {config}"));
+    destroy(&mut eu.process);
+
+    let said = eu.done(&format!(
+        "restore {place} --as installation --until {} --config {config}",
+        utc(good_ms)
+    ));
+    eu.process.spawn(anabranch::<&str>([]));
+    eventually("it serves", || {
+        let readers = readers(&eu);
+        assert!(readers.iter().all(|name| *name == "ada"), "{readers:?}");
+        !readers.is_empty()
+    });
+    assert!(
+        ["user eve", "user bob", "user mallory"].iter().all(|user| said.contains(user)),
+        "{said}"
+    );
+    let bob = eu.builder().login(Login::password("bob", NEW_PASSWORD)).build().unwrap();
+    assert_eq!(bob.read_stream("order-1").collect().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_recovery_repeats_what_took_access_away_and_names_the_rest() {
+    let (_dir, regions) = two_regions_down();
+    let [mut eu, mut us] = Node::start(regions, |_| {});
+    add_users(&eu).await;
+    eu.await_done("append probe Probed --regions 2");
+    us.process.stop();
+    lock_out(&eu).await;
+    eu.process.kill();
+    us.process.spawn(anabranch::<&str>([]));
+    us.await_done("append probe Probed");
+    us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
+    eu.process.spawn(anabranch::<&str>([]));
+
+    let recover = format!("regions recover --from {}", eu.url);
+    us.await_done(&format!("{recover} --dry-run"));
+    assert_eq!(readers(&us), ["eve", "bob", "ada"]);
+    let said = us.done(&recover);
+    assert_eq!(readers(&us), ["ada"], "{said}");
+    assert!(
+        said.contains("user bob loses: password  repeated; its new password is lost"),
+        "{said}"
+    );
+    assert!(
+        said.lines().any(|line| line.contains("user mallory") && line.ends_with("not repeated")),
+        "{said}"
+    );
+}
+
+#[tokio::test]
+async fn an_import_after_a_restore_repeats_what_took_access_away() {
+    let (dir, mut eu) = Node::alone();
+    let [place, file] =
+        ["backup", "saved.ndjson"].map(|name| dir.path().join(name).display().to_string());
+    let config = eu.process.config();
+    add_users(&eu).await;
+    eu.done(&format!("backup create {place} --config {config}"));
+    lock_out(&eu).await;
+    eu.done(&format!("export {file}"));
+    assert!(!std::fs::read_to_string(&file).unwrap().contains("argon2"));
+    destroy(&mut eu.process);
+    eu.done(&format!("restore {place} --as installation --config {config}"));
+    eu.process.spawn(anabranch::<&str>([]));
+    eu.await_done("append probe Probed");
+    assert_eq!(readers(&eu), ["eve", "bob", "ada"]);
+
+    eu.done(&format!("import {file}"));
+    assert_eq!(readers(&eu), ["ada"]);
+}

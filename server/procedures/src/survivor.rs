@@ -1,0 +1,60 @@
+//! Continues a region from one surviving node (docs/adr/0036-lost-majority.md).
+
+use anabranch_server::config::ValidConfig;
+use anabranch_server::node::{Environment, LogEnd, Scope, Survivor};
+use anabranch_server::shard::named_categories;
+use anyhow::{Context, Result, ensure};
+
+use crate::complete;
+use crate::region::Region;
+
+/// The operator's choices for a recovery.
+#[derive(Debug, Clone, Copy)]
+pub struct Order {
+    pub scope: Scope,
+    /// True if the operator accepts the loss of resident payloads.
+    pub lose_payloads: bool,
+    /// True if timers wait until the lost events are imported.
+    pub hold_timers: bool,
+}
+
+impl Order {
+    /// Describes what is recovered.
+    pub fn describe(&self) -> String {
+        let part = if self.scope == Scope::Region { "region" } else { "installation" };
+        let held = if self.hold_timers { ", with timers held" } else { "" };
+        format!("recover the {part} from this node's log{held}")
+    }
+}
+
+/// Makes the stopped node of `config` the only voter of its region. Tells where the log of each shard ends.
+pub async fn run(
+    config: ValidConfig,
+    order: Order,
+    region: &Region,
+    environment: &Environment,
+    tell: &dyn Fn(usize, LogEnd),
+) -> Result<()> {
+    let (name, disk) = (config.region().clone(), environment.storage.disk(config.data_dir()));
+    let survivor = Survivor::open(config, environment).await?;
+    survivor.ends().enumerate().for_each(|(shard, end)| tell(shard, end));
+    let running = region.running_with_a_log().await;
+    ensure!(
+        running.is_empty(),
+        "nodes {running:?} still run and hold a log. If they are a majority, nothing needs to be recovered; \
+         otherwise stop them first (docs/runbooks/lost-majority.md)"
+    );
+    if order.scope == Scope::Installation && !order.lose_payloads {
+        let withheld = survivor
+            .withheld()
+            .context("cannot tell if payloads are missing; --lose-payloads skips this check")?;
+        ensure!(
+            withheld.is_empty(),
+            "nothing was recovered, because {name} may lack resident payloads of {}. Recover a holder that has them, \
+             or pass --lose-payloads (docs/manage-data/data-residency.md)",
+            named_categories(&withheld)
+        );
+    }
+    complete::forget(&*disk)?;
+    Ok(survivor.recover(order.scope, order.hold_timers).await?)
+}
