@@ -291,6 +291,13 @@ groups:
         annotations:
           summary: "{{ $labels.region }}: group {{ $labels.group }} has {{ $value }} parked events"
           runbook_url: docs/runbooks/groups.md
+      - alert: AnabranchTimersHeld
+        expr: max by (installation) (anabranch_timers_held_seconds) > 3600
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "timers have been held for {{ $value | humanizeDuration }}"
+          runbook_url: docs/runbooks/timers.md
       - alert: AnabranchTimersOverdue
         expr: max by (installation, region) (anabranch_timers_overdue_seconds) > 300
         for: 5m

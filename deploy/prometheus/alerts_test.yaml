@@ -301,6 +301,18 @@ tests:
           - exp_labels: {severity: ticket, region: eu, group: billing}
             exp_annotations: {summary: "eu: group billing has 3 parked events", runbook_url: docs/runbooks/groups.md}
 
+  - name: A hold on timers that was forgotten
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_timers_held_seconds{installation="old", region="eu", node="1"}', values: 7200x30}
+      - {series: 'anabranch_timers_held_seconds{installation="new", region="eu", node="1"}', values: 600x30}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: AnabranchTimersHeld
+        exp_alerts:
+          - exp_labels: {severity: ticket, installation: old}
+            exp_annotations: {summary: "timers have been held for 2h 0m 0s", runbook_url: docs/runbooks/timers.md}
+
   - name: A timer that is overdue
     interval: 1m
     input_series:

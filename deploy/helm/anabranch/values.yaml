@@ -115,6 +115,8 @@ restore:
   until: ""
   # Accepts the loss of resident payloads (docs/manage-data/data-residency.md).
   losePayloads: false
+  # Fires no timer until the lost events are imported (docs/develop/timers.md). Only for an installation.
+  holdTimers: false
   # Places of the backup and of the keys of subjects. Empty: those in `config`.
   from: ""
   keys: ""
