@@ -122,6 +122,7 @@ async fn export(
     let mut count = 0;
     let mut withheld = BTreeMap::new();
     let mut has_sources = true;
+    let mut has_access = false;
     let mut give_up = Instant::now() + REST_WITHIN;
     loop {
         let read = client.read_all().filter(filter()).with_sources();
@@ -160,6 +161,7 @@ async fn export(
             }
             partitions.note(&entry);
             seen.note(&entry);
+            has_access |= entry.stream == anabranch_core::atlas::access::STREAM;
             count += 1;
             give_up = Instant::now() + REST_WITHIN;
             if count % SHOW_EVERY == 0 {
@@ -172,8 +174,10 @@ async fn export(
             let withheld = name_withheld(&withheld, &seen);
             let mut lines = partitions.lines(client).await.map_err(explain)?;
             lines.extend(seen.lines(client, &status.region).await?);
-            let changes = access::lines(client).await?;
-            lines.extend(changes.into_iter().filter(|line| args.bounds.includes(line.unix_ms)));
+            if !has_access {
+                let changes = access::lines(client).await?.into_iter();
+                lines.extend(changes.filter(|line| args.bounds.includes(line.unix_ms)));
+            }
             for line in lines {
                 if !taken(writer.write(&line))? {
                     return Ok(None);

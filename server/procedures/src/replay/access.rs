@@ -165,7 +165,7 @@ impl Settings {
 
 /// Returns the lines with which an administrator's export ends: the last change of each setting, without passwords.
 ///
-/// With access control, no read shows these changes. Without it, the export has them already.
+/// With access control, only a region's certificate can read these changes as events.
 pub async fn lines(client: &Client) -> Result<Vec<Entry>> {
     if !client.explain_access("", Rule::ADMINISTER).await.is_ok_and(|it| it.allowed) {
         return Ok(Vec::new());

@@ -135,7 +135,8 @@ impl Known {
                 known.identities.insert(one.id, Some(copy.clone()));
                 known.copies.insert(dot, Some(one.event.dot.clone()));
             }
-            *part = Part::Written(copy);
+            // Only the member's memory of ids finds an acknowledgement that an earlier run has appended.
+            *part = if appended.repeated { Part::There(Some(copy)) } else { Part::Written(copy) };
         }
     }
 

@@ -90,7 +90,14 @@ impl Node {
     }
 
     fn await_done(&self, command: &str) {
-        eventually(command, || self.run(command).status.success());
+        anabranch_local::wait::retry(Duration::from_millis(50), || {
+            let output = self.run(command);
+            output
+                .status
+                .success()
+                .then_some(())
+                .ok_or(format!("{command}: {}", text(&output.stderr)))
+        });
     }
 
     fn refuses(&self, command: &str, words: &str) {

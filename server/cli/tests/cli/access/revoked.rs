@@ -60,6 +60,7 @@ async fn a_recovery_repeats_what_took_access_away_and_names_the_rest() {
     let (_dir, regions) = two_regions_down();
     let [mut eu, mut us] = Node::start(regions, |_| {});
     add_users(&eu).await;
+    eu.user("admin", &["administer"]).await;
     eu.await_done("append probe Probed --regions 2");
     us.process.stop();
     lock_out(&eu).await;
@@ -69,7 +70,7 @@ async fn a_recovery_repeats_what_took_access_away_and_names_the_rest() {
     us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
     eu.process.spawn(anabranch::<&str>([]));
 
-    let recover = format!("regions recover --from {}", eu.url);
+    let recover = format!("regions recover --from {} --user admin", eu.url);
     us.await_done(&format!("{recover} --dry-run"));
     assert_eq!(readers(&us), ["eve", "bob", "ada"]);
     let said = us.done(&recover);
@@ -93,7 +94,8 @@ async fn an_import_after_a_restore_repeats_what_took_access_away() {
     add_users(&eu).await;
     eu.done(&format!("backup create {place} --config {config}"));
     lock_out(&eu).await;
-    eu.done(&format!("export {file}"));
+    eu.user("admin", &["administer"]).await;
+    eu.done(&format!("export {file} --user admin"));
     assert!(!std::fs::read_to_string(&file).unwrap().contains("argon2"));
     destroy(&mut eu.process);
     eu.done(&format!("restore {place} --as installation --config {config}"));

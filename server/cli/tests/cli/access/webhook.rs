@@ -213,6 +213,7 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
     let (_dir, [mut eu, mut us]) = two_regions_with_a_group().await;
     // A removed region does not learn of later users.
     eu.user("operator", &["read *", "append *", "consume *", "operate"]).await;
+    eu.user("admin", &["administer"]).await;
     let root = eu.root();
     eu.await_done("append probe Probed --regions 2");
     us.process.stop();
@@ -237,7 +238,10 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
     assert_eq!(ids.len(), 11);
     lose_eu(&mut eu, &mut us);
     eu.process.spawn(anabranch::<&str>([]));
-    us.await_done(&format!("regions recover --from {} --user operator", eu.url));
+    let recover = format!("regions recover --from {} --user", eu.url);
+    us.await_done(&format!("{recover} admin --dry-run"));
+    us.refuses(&format!("{recover} operator"), "only to a user with the permission `administer`");
+    us.done(&format!("{recover} admin"));
     assert_eq!(posted(&us).await, ids);
 }
 

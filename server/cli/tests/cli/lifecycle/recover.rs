@@ -72,7 +72,7 @@ async fn retries_outputs_and_commits_are_recovered_once() {
     eventually("the lost events are recovered", || try_at(&us, &recover).is_ok());
     assert!(at(&us, &recover).contains("in doubt again"));
     assert_eq!(
-        client.group("billing").describe(None).await.unwrap().lag,
+        client.group("billing").describe(None).await.unwrap().lag_events,
         0,
         "the acknowledgement is back"
     );
