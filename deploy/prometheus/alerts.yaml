@@ -160,6 +160,14 @@ groups:
   # Problems of single nodes. The region works while a majority of its nodes is well.
   - name: anabranch-nodes
     rules:
+      - alert: AnabranchClockDoubted
+        expr: max by (installation, region, node) (anabranch_clock_doubted) == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.region }}: nothing confirms the clock of node {{ $labels.node }}, so timers may wait"
+          runbook_url: docs/runbooks/clock.md
+
       # The leader knows which nodes there should be.
       - alert: AnabranchNodeNotServing
         expr: |

@@ -178,6 +178,18 @@ tests:
           - exp_labels: {severity: ticket, region: eu, to: us}
             exp_annotations: {summary: "eu: the clock differs from that of us by 500ms", runbook_url: docs/runbooks/clock.md}
 
+  - name: A clock that has leapt
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_clock_doubted{region="eu", node="1"}', values: 1x30}
+      - {series: 'anabranch_clock_doubted{region="eu", node="2"}', values: 1 0x29}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: AnabranchClockDoubted
+        exp_alerts:
+          - exp_labels: {severity: page, region: eu, node: "1"}
+            exp_annotations: {summary: "eu: nothing confirms the clock of node 1, so timers may wait", runbook_url: docs/runbooks/clock.md}
+
   - name: Nodes that are gone, not ready or behind
     interval: 1m
     input_series:

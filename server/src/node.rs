@@ -62,7 +62,7 @@ use crate::keys::at_rest::AtRest;
 use crate::kurrentdb::{KurrentDb, Port};
 use crate::raft::{self, Identity, RaftService};
 use crate::regions;
-use crate::shard::{ArchiveTimes, Shard, ShardConfig, ShardParts, Siblings};
+use crate::shard::{NodeTime, ArchiveTimes, Shard, ShardConfig, ShardParts, Siblings};
 use crate::telemetry::{ReadingParts, Readings};
 use crate::traces::Traces;
 use crate::views::states::SharedStates;
@@ -253,7 +253,8 @@ impl Node {
         };
         publish.send_replace(Some(gossip.clone()));
 
-        let service = RaftService::new(Arc::clone(&identity));
+        let time = Arc::clone(shards[&ShardId(0)].node_time());
+        let service = RaftService::new(Arc::clone(&identity)).telling_time(move || time.tell());
         shards.values().for_each(|shard| service.mount(shard.raft()));
         let failed = watch::Sender::new(None);
         let served = (service.clone(), api.operator());
@@ -396,9 +397,12 @@ impl Node {
         }
     }
 
-    /// Starts the tasks that record the incarnation of each shard's log, report a shard that stops, enforce retention, and react to
+    /// Starts the tasks that compare clocks, record the incarnation of each shard's log, report a shard that stops, enforce retention, and react to
     /// regions that are silent or behind.
     fn watch_over(&self) {
+        let first = &self.inner.shards[&ShardId(0)];
+        let comparing = Arc::clone(first.node_time()).keep(first.raft().clone());
+        tokio::spawn(self.inner.ended.clone().run_until_cancelled_owned(comparing));
         if self.inner.shards.len() > 1 {
             let copying =
                 crate::shard::converge_rules(self.inner.shards.values().cloned().collect());
@@ -519,7 +523,14 @@ async fn parts(
         }
         None => (disk, checkpoints),
     };
+    let (folder, clock, drift) = (disk.clone(), environment.clock.clone(), config.drift_max);
+    let time = if config.trusts_clock {
+        NodeTime::default()
+    } else {
+        blocking(move || NodeTime::open(folder, clock, drift)).await
+    };
     Ok(ShardParts {
+        time: Arc::new(time),
         siblings: Siblings::new(config.shards),
         identity: Arc::clone(identity),
         disk,

@@ -280,6 +280,8 @@ bugs! {
     ReplayDropsTimers = "replay-drops-timers",
     /// A replay and a restore drop the changes that took access away (law of repairs).
     RevocationsDropped = "revocations-dropped",
+    /// A node deletes and fires by a clock that no witness confirms (law of repairs).
+    ClockUnwitnessed = "clock-unwitnessed",
     /// Timers fire although they are held (law of repairs).
     TimerHoldIgnored = "timer-hold-ignored",
     /// A new leader leaves out the timers that were due before it led (law of timers).

@@ -104,6 +104,17 @@ impl Event {
         if self.metadata.contains_key(ID_KEY) { self.read_timer_request() } else { Ok(self) }
     }
 
+    /// Lets the delay of a timer's record count from `unix_ms`, instead of from its stamp. Other events stay as they are.
+    pub fn count_delay_from(&mut self, unix_ms: u64) {
+        if self.kind == SCHEDULED
+            && self.stream.starts_with(PREFIX)
+            && let Some(due_ms) = self.due_ms(Stamp::from_unix_ms(unix_ms))
+        {
+            self.metadata.remove(AFTER_KEY);
+            self.metadata.insert(AT_KEY.to_owned(), due_ms.to_string());
+        }
+    }
+
     fn read_timer_request(mut self) -> Result<Self, &'static str> {
         let actions = [AT_KEY, AFTER_KEY, CANCEL_KEY];
         match actions.iter().filter(|key| self.metadata.contains_key(**key)).count() {

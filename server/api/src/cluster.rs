@@ -75,6 +75,20 @@ impl Cluster for Api {
             .await
     }
 
+    async fn confirm_clock(
+        &self,
+        request: Request<v1::ConfirmClockRequest>,
+    ) -> Result<Response<v1::ConfirmClockResponse>, Status> {
+        self.check(&request, &Rule::OPERATE)?;
+        let confirming = async {
+            let confirmed = self.gateway.shard_of_access().node_time().confirm();
+            confirmed.map_err(|doubted| Status::failed_precondition(doubted.to_string()))?;
+            let (node, unix_ms) = (self.gateway.identity().node().0, self.gateway.clock().unix_ms());
+            Ok(Response::new(v1::ConfirmClockResponse { node, unix_ms }))
+        };
+        self.gateway.audited(&self.pass(request.extensions()), "confirm the clock", confirming).await
+    }
+
     async fn change_membership(
         &self,
         request: Request<v1::ChangeMembershipRequest>,

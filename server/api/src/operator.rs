@@ -68,6 +68,15 @@ impl Cluster for Operator {
         api.upgrade(request).await
     }
 
+    async fn confirm_clock(
+        &self,
+        mut request: Request<v1::ConfirmClockRequest>,
+    ) -> Result<Response<v1::ConfirmClockResponse>, Status> {
+        let (api, pass) = self.enter(&request)?;
+        request.extensions_mut().insert(pass);
+        api.confirm_clock(request).await
+    }
+
     /// Changes the members if this node is the leader. The leader must see the caller's certificate itself,
     /// so the request is not passed on.
     async fn change_membership(

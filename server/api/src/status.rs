@@ -187,12 +187,15 @@ impl Api {
         let certificate = self.gateway.certificate_problem();
         let cut_off = self.gateway.why_no_users();
         let trouble = shard.trouble();
+        // The trouble of a leader names its clock already.
+        let clock = shard.node_time().problem().filter(|_| shard.node_time().may_lead() || trouble.is_none());
         let payloads = shard.payloads_problem();
         let incomplete = shard.incomplete_problem();
         let leads = shard.raft().leadership().borrow().mine;
         let held = trouble.is_some() || (lack.is_some() && leads);
         let problems: Vec<_> = [
             trouble,
+            clock,
             payloads,
             incomplete,
             certificate,

@@ -33,7 +33,8 @@ impl Running {
         let runtime = builder.worker_threads(WORKERS).thread_name(name).enable_all().build();
         let runtime = runtime.context("start a runtime")?;
         let mut running = Self { node: None, runtime: Some(runtime) };
-        let start = async move { Node::start(config, environment).await };
+        // A laptop that has slept must not wait for an operator.
+        let start = async move { Node::start(config.trusting_its_clock(), environment).await };
         running.node = Some(running.runtime().spawn(start).await??);
         Ok(running)
     }

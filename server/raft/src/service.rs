@@ -36,6 +36,7 @@ pub struct RaftService {
     identity: Arc<Identity>,
     shards: Arc<RwLock<BTreeMap<ShardId, RaftGroup>>>,
     alarm: Arc<Alarm>,
+    tell_time: Arc<dyn Fn() -> Option<Bytes> + Send + Sync>,
 }
 
 /// Frames that go back to the caller.
@@ -44,7 +45,11 @@ pub type Replies = Pin<Box<dyn Stream<Item = Result<Frame, Status>> + Send>>;
 impl RaftService {
     /// Returns a service without shards.
     pub fn new(identity: Arc<Identity>) -> Self {
-        Self { identity, shards: Arc::default(), alarm: Arc::default() }
+        Self { identity, shards: Arc::default(), alarm: Arc::default(), tell_time: Arc::new(|| None) }
+    }
+    /// Sets the answer to a [`TimeAsker`](crate::TimeAsker).
+    pub fn telling_time(self, tell: impl Fn() -> Option<Bytes> + Send + Sync + 'static) -> Self {
+        Self { tell_time: Arc::new(tell), ..self }
     }
     pub(super) fn identity(&self) -> &Identity {
         &self.identity
@@ -349,6 +354,13 @@ impl RaftRpc for RaftService {
         let frame = request.into_inner();
         self.route(&frame)?.allow_restart()?;
         Ok(self.reply(&frame, Bytes::new()))
+    }
+
+    async fn time(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
+        let frame = request.into_inner();
+        self.identity.admit(&frame).map_err(|error| refuse(&error))?;
+        let time = (self.tell_time)().ok_or_else(|| Status::unimplemented("no time is told"))?;
+        Ok(self.reply(&frame, time))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

@@ -68,6 +68,7 @@ pub struct ValidConfig {
     pub(crate) shards: u16,
     /// Bytes of memory in which a shard remembers requests, to recognize their retries.
     pub(crate) remembered: usize,
+    pub(crate) trusts_clock: bool,
     pub(crate) key_sizes: keys::Sizes,
     pub(crate) log_level: tracing::Level,
     pub(crate) collector: Option<Collector>,
@@ -158,6 +159,10 @@ impl ValidConfig {
     /// on every node of a region.
     pub fn remembering(self, remembered: usize) -> Self {
         Self { remembered, ..self }
+    }
+    /// Lets a node for development fire timers and delete by age without a witness for its clock.
+    pub fn trusting_its_clock(self) -> Self {
+        Self { trusts_clock: true, ..self }
     }
     /// Replaces the settings of the log without any check, so that a simulation can use tiny sizes.
     pub fn with_log(self, log: Log) -> Self {
@@ -281,6 +286,7 @@ impl Config {
             memory: super::memory::checked(&self)?,
             admission: admission(&self)?,
             remembered: REMEMBERED_BYTES,
+            trusts_clock: false,
             key_sizes: keys::Sizes::default(),
             log_level: log_level(&self.log_level)?,
             collector: self.traces_to.as_deref().map(collector).transpose()?,

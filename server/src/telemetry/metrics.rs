@@ -98,6 +98,9 @@ impl Page {
     pub(super) fn link_rtt(&mut self, to: impl IntoIterator<Item = (String, Duration)>) {
         self.gauge("link_rtt_seconds", "Round trip to region `to`. Known to the leader while it is connected to that region", to.into_iter().map(|(to, rtt)| ([("to", to)], rtt.as_secs_f64())))
     }
+    pub(super) fn clock_doubted(&mut self, is: bool) {
+        self.gauge("clock_doubted", "1 if other nodes of the region contradict this node's clock, or if it has leapt or gone back without a witness", [([], u64::from(is))])
+    }
     pub(super) fn clock_offset(&mut self, to: impl IntoIterator<Item = (String, f64)>) {
         self.gauge("clock_offset_seconds", "Time by which the clock of region `to` is ahead of this node's clock, as estimated. Known to the leader while it is connected to that region", to.into_iter().map(|(to, offset)| ([("to", to)], offset)))
     }

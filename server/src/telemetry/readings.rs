@@ -157,6 +157,7 @@ impl Collector for Readings {
             page.backup(Duration::from_millis(age_ms), backup.every);
         }
         let is_ahead = |shard: &Shard| matches!(shard.backup_check(), BackupCheck::Ahead(_));
+        page.clock_doubted(shards.iter().any(|shard| shard.node_time().is_doubted()));
         page.backup_ahead(shards.iter().any(is_ahead));
         page.link_sent(
             self.0.gossip.bytes_sent().into_iter().map(|(to, bytes)| (to.to_string(), bytes)),

@@ -185,6 +185,10 @@ impl Seat {
     pub fn with<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
         self.sitting.lock().node.as_ref().map(look)
     }
+    /// Does what `anabranch confirm-clock` does, if the node runs.
+    pub fn confirm_clock(&self) {
+        self.with(|node| node.shards().values().next().map(|shard| shard.node_time().confirm()));
+    }
     /// Returns true if a node serves here.
     pub fn serves(&self) -> bool {
         self.sitting.lock().node.is_some()

@@ -6,6 +6,7 @@
 //! Source: docs/adr/0056-one-replay.md.
 
 mod box_office;
+mod clocks;
 mod disasters;
 mod hands;
 mod judge;

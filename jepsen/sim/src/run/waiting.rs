@@ -31,6 +31,7 @@ impl Run {
         if wait > FAR {
             self.cluster.journal().note(format!("{wait:?} pass, until the newest stamp"));
             self.cluster.seats().for_each(|seat| seat.clock.jump(wait.as_millis() as i64));
+            self.cluster.seats().for_each(|seat| seat.confirm_clock());
             self.has_waited = true;
         }
     }

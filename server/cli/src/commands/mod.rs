@@ -9,6 +9,7 @@ mod backup;
 mod certs;
 mod classes;
 mod completions;
+mod confirm_clock;
 mod conflicts;
 mod connect;
 mod delete;
@@ -131,6 +132,7 @@ enum Command {
     Restore(restore::Args),
     Recover(recover::Args),
     Salvage(salvage::Args),
+    ConfirmClock(confirm_clock::Args),
     Members(members::Args),
     #[command(subcommand)]
     Upgrade(upgrade::Command),
@@ -237,6 +239,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Restore(args) => restore::run(args).await,
         Command::Recover(args) => recover::run(args).await,
         Command::Salvage(args) => salvage::run(args).await,
+        Command::ConfirmClock(args) => confirm_clock::run(args).await,
         Command::Members(args) => members::run(args).await,
         Command::Upgrade(command) => upgrade::run(command).await,
         Command::Regions(command) => regions::run(command).await,

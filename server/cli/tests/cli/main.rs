@@ -7,6 +7,7 @@ mod backup;
 mod bad_days;
 mod classes;
 mod client_cases;
+mod clocks;
 mod compression;
 mod conflicts;
 mod cursors;

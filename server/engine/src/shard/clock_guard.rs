@@ -19,15 +19,16 @@
 use std::fmt;
 use std::time::Duration;
 
+use anabranch_base::env::Clock;
 use anabranch_core::RegionName;
 use anabranch_gossip::{ClockAnswer, ClockTrust};
 
 /// Error that the time on the way may add to the difference between two clocks.
-const WAY: Duration = Duration::from_secs(1);
+pub(super) const WAY: Duration = Duration::from_secs(1);
 /// Longest round trip of an answer that is used. A slower answer says too little about the time.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 /// Time for which an answer about another region's clock counts.
-const FRESH: Duration = Duration::from_secs(5);
+pub(super) const FRESH: Duration = Duration::from_secs(5);
 /// Longest time until a clock that jumped ahead is trusted, if it has kept pace since the jump. This limit
 /// applies where there are no other regions that could be harmed. It also applies where the other regions
 /// agree with the clock, but none of their clocks is proven either.
@@ -43,18 +44,22 @@ pub(super) struct Reading {
 }
 
 impl Reading {
+    pub(super) fn of(clock: &dyn Clock) -> Self {
+        Self { unix_ms: clock.unix_ms(), monotonic: clock.monotonic() }
+    }
+
     /// Returns wall time minus monotonic time, in milliseconds.
-    fn offset_ms(self) -> i64 {
+    pub(super) fn offset_ms(self) -> i64 {
         offset_ms(self.unix_ms, self.monotonic)
     }
 }
 
-fn offset_ms(unix_ms: u64, monotonic: Duration) -> i64 {
+pub(super) fn offset_ms(unix_ms: u64, monotonic: Duration) -> i64 {
     let monotonic = i64::try_from(monotonic.as_millis()).unwrap_or(i64::MAX);
     i64::try_from(unix_ms).unwrap_or(i64::MAX).saturating_sub(monotonic)
 }
 
-fn ms(duration: Duration) -> i64 {
+pub(super) fn ms(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
@@ -101,6 +106,12 @@ impl Times {
         self.told.iter().filter(|told| told.proven || !proven).collect()
     }
 
+    /// Returns true if a time that counts agrees with this clock.
+    pub(super) fn confirm(&self, now: Reading, drift_max: Duration) -> bool {
+        let apart = ms(drift_max + WAY).unsigned_abs();
+        self.counting().iter().any(|told| told.offset_ms.abs_diff(now.offset_ms()) <= apart)
+    }
+
     /// Returns the regions whose time is known.
     pub(super) fn regions(&self) -> impl Iterator<Item = &RegionName> {
         self.told.iter().map(|told| &told.region)
@@ -118,10 +129,14 @@ pub struct Contradiction {
 
 impl fmt::Display for Contradiction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let by = Duration::from_millis(self.ahead_ms.unsigned_abs());
-        let which = if self.ahead_ms < 0 { "behind" } else { "ahead of" };
-        write!(f, "{by:?} {which} {}'s", self.region)
+        f.write_str(&compared(self.ahead_ms, &self.region))
     }
+}
+
+fn compared(ahead_ms: i64, other: impl fmt::Display) -> String {
+    let by = Duration::from_millis(ahead_ms.unsigned_abs());
+    let which = if ahead_ms < 0 { "behind" } else { "ahead of" };
+    format!("{by:?} {which} {other}'s")
 }
 
 /// Reason why this node's wall clock is not trusted.
@@ -137,6 +152,18 @@ pub enum ClockDoubted {
         /// Regions that disagree, with their differences.
         by: Vec<Contradiction>,
         /// Largest difference allowed between two clocks, including the error from the time on the way.
+        allowed: Duration,
+    },
+    /// The clocks of other nodes of this region show another time.
+    #[error(
+        "this node's wall clock is {}, but only {allowed:?} is allowed; check the time services of these nodes. \
+         This node does not write, delete or fire timers until the clocks agree",
+        list_nodes(.by)
+    )]
+    Outvoted {
+        /// Nodes that disagree, each with the milliseconds by which this node's clock is ahead.
+        by: Vec<(u64, i64)>,
+        /// Largest difference allowed between two clocks.
         allowed: Duration,
     },
     /// The clock jumped ahead of the monotonic clock, and no region with a better clock is heard.
@@ -162,6 +189,10 @@ impl ClockDoubted {
                 let off = by.iter().map(|other| other.ahead_ms.unsigned_abs()).max();
                 (Duration::from_millis(off.unwrap_or_default()), *allowed)
             }
+            Self::Outvoted { by, allowed } => {
+                let off = by.iter().map(|(_, ahead_ms)| ahead_ms.unsigned_abs()).max();
+                (Duration::from_millis(off.unwrap_or_default()), *allowed)
+            }
             Self::Jumped { ahead, allowed } => (*ahead, *allowed),
         }
     }
@@ -169,6 +200,11 @@ impl ClockDoubted {
 
 fn list(by: &[Contradiction]) -> String {
     by.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn list_nodes(by: &[(u64, i64)]) -> String {
+    let each = by.iter().map(|(node, ahead_ms)| compared(*ahead_ms, format!("node {node}")));
+    each.collect::<Vec<_>>().join(", ")
 }
 
 /// Result of a check of this node's clock.
@@ -258,7 +294,7 @@ impl ClockGuard {
     pub(super) fn judged(&self, now: Reading, checked: &Result<(), ClockDoubted>) -> Judged {
         let trust = match checked {
             Ok(()) if self.vouched => ClockTrust::Proven,
-            Ok(()) | Err(ClockDoubted::Jumped { .. }) => ClockTrust::Unproven,
+            Ok(()) | Err(ClockDoubted::Jumped { .. } | ClockDoubted::Outvoted { .. }) => ClockTrust::Unproven,
             Err(ClockDoubted::Contradicted { .. }) => ClockTrust::Doubted,
         };
         Judged {

@@ -2,7 +2,7 @@
 //!
 //! Three things forbid a leader to write events of its own region:
 //!
-//! - A wall clock that is not trusted ([`ClockGuard`]).
+//! - A wall clock that is not trusted ([`ClockGuard`], [`node_time`](super::node_time)).
 //! - A log that has *forgotten*: another region holds more of this region's events than its own log, or others.
 //!   This region's disks were then set back to an older copy, and new events would use numbers a second time.
 //! - A backup that is ahead of the log ([`BackupAhead`]). It proves the same.
@@ -27,6 +27,7 @@ use super::append::AppendError;
 use super::backup_check::BackupAhead;
 use super::clock_guard::{ClockDoubted, ClockGuard, LEAP, Reading};
 use super::inlet::Inlet;
+use super::node_time::Verdict;
 use super::pace::Pace;
 
 /// Time that a fresh process listens for regions that it does not hear.
@@ -127,6 +128,7 @@ pub(super) struct Watch {
     guard: ClockGuard,
     pace: Pace,
     leads: bool,
+    leads_since: Duration,
     /// True once this process has listened to the other regions, or has followed a leader that had.
     listened: bool,
     /// True once this process has judged its clock as a leader.
@@ -151,7 +153,7 @@ impl Watch {
         drift_max: Duration,
     ) -> Self {
         let others: Vec<_> = members.iter().filter(|member| **member != region).cloned().collect();
-        let guard = ClockGuard::new(drift_max, others.is_empty(), read(&*clock));
+        let guard = ClockGuard::new(drift_max, others.is_empty(), Reading::of(&*clock));
         let listened = others.is_empty();
         Self {
             clock,
@@ -163,6 +165,7 @@ impl Watch {
             guard,
             pace: Pace::default(),
             leads: false,
+            leads_since: Duration::ZERO,
             listened,
             has_judged: false,
             told_whole: false,
@@ -184,7 +187,7 @@ impl Watch {
 
     /// Checks the clocks while another node leads. This node hears no other region during that time.
     pub(super) fn look(&mut self, last: Stamp) {
-        let now = read(&*self.clock);
+        let now = Reading::of(&*self.clock);
         // Stamps that are ahead of the time only count up until the time has come. They do not show the time.
         if self.followed.is_some_and(|before| before.unix_ms() < last.unix_ms()) {
             self.guard.follow(now, last.unix_ms());
@@ -197,7 +200,13 @@ impl Watch {
     fn check(&mut self, now: Reading, last: Stamp) -> Result<(), ClockDoubted> {
         self.guard.know_log(now, last.unix_ms());
         self.pace.note(now.monotonic, last);
-        let checked = self.inlet.with_times(now.monotonic, |times| self.guard.check(now, times));
+        let (checked, is_confirmed) = self.inlet.with_times(now.monotonic, |times| {
+            (self.guard.check(now, times), times.confirm(now, self.drift_max))
+        });
+        if checked.is_ok() && is_confirmed {
+            self.inlet.time.hear_regions(now);
+        }
+        let checked = checked.and_then(|()| self.inlet.time.check_not_outvoted());
         let judged = self.guard.judged(now, &checked);
         let listens = self.leads && !self.listened;
         self.inlet.trust_clock(if listens { judged.while_listening() } else { judged });
@@ -207,7 +216,7 @@ impl Watch {
     /// Begins a leadership. `told_whole` is true if the leader before it, on another node, said until its end
     /// that the region's log has forgotten nothing.
     pub(super) fn begin(&mut self, told_whole: bool) {
-        self.leads = true;
+        (self.leads, self.leads_since) = (true, self.clock.monotonic());
         self.told_whole = told_whole;
         (self.listening_since, self.hand_over.since, self.followed) = (None, None, None);
     }
@@ -222,10 +231,10 @@ impl Watch {
     /// Judges this node's clock for a log whose last stamp is `last`. Also returns the best known time in
     /// Unix milliseconds, by which the stamps of other regions are measured.
     pub(super) fn judge(&mut self, last: Stamp) -> (Fitness, u64) {
-        let now = read(&*self.clock);
+        let now = Reading::of(&*self.clock);
         let checked = self.check(now, last);
         let time_ms = self.guard.time_ms(now);
-        if self.listens(now, last) {
+        if self.listens(now, last) || self.awaits_nodes(now) {
             return (Fitness::Waits, time_ms);
         }
         self.has_judged = true;
@@ -247,6 +256,11 @@ impl Watch {
     /// that is. To refuse appends would not help: other regions already hold back the log's events.
     pub(super) fn stamping_ms(&self, unix_ms: u64, last: Stamp) -> u64 {
         if last.ahead_of(unix_ms) > self.drift_max { last.unix_ms() } else { unix_ms }
+    }
+
+    /// Returns true if the delays of timers must count from the time, because a right clock is far behind the next stamp.
+    pub(super) fn is_behind_stamps(&self, unix_ms: u64, stamp_ms: u64) -> bool {
+        stamp_ms > unix_ms + ms(self.drift_max) && self.inlet.time.verdict() == Verdict::Trusted
     }
 
     /// Returns the age in stamps of a request that was first sent `ago`; see [`Pace::age`].
@@ -282,6 +296,11 @@ impl Watch {
         !self.listened
     }
 
+    /// Returns true while a new leader waits for the time of another node of its region.
+    fn awaits_nodes(&self, now: Reading) -> bool {
+        now.monotonic < self.leads_since + LISTEN && self.inlet.time.verdict() == Verdict::Unheard
+    }
+
     fn ahead(&self, now: Reading, last: Stamp) -> Option<String> {
         let ahead = last.ahead_of(now.unix_ms);
         (ahead > self.drift_max).then(|| {
@@ -301,6 +320,7 @@ impl Watch {
         };
         let about = match doubted {
             ClockDoubted::Contradicted { by, .. } => format!("contradicted by {}", whom(by)),
+            ClockDoubted::Outvoted { .. } => "outvoted".to_owned(),
             ClockDoubted::Jumped { .. } => "jumped".to_owned(),
         };
         if self.said.as_ref() != Some(&about) {
@@ -393,10 +413,6 @@ impl HandOver {
         self.pause = (self.pause * 2).min(HAND_OVER_PAUSE.1);
         Some(to)
     }
-}
-
-fn read(clock: &dyn Clock) -> Reading {
-    Reading { unix_ms: clock.unix_ms(), monotonic: clock.monotonic() }
 }
 
 fn ms(duration: Duration) -> u64 {

@@ -3,6 +3,7 @@
 mod sink;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use super::clock_guard::{Judged, Reading, Times};
 use super::fitness::Forgetful;
 use super::forks::Fork;
 use super::memory::ShardMemory;
+use super::node_time::NodeTime;
 use super::payloads::Waits;
 use super::state::ShardState;
 pub(super) use sink::InletSink;
@@ -47,6 +49,7 @@ pub(super) struct Inlet {
     about_us: Mutex<AboutUs>,
     /// Bytes of one origin's bundles that may wait for import.
     queue_bytes: usize,
+    pub(super) time: Arc<NodeTime>,
 }
 
 /// Knowledge about this region itself, from the other regions and from this node's own clock.
@@ -124,7 +127,12 @@ impl Inlet {
             heard: watch::Sender::new(0),
             about_us: Mutex::default(),
             queue_bytes: ShardMemory::default().imports,
+            time: Arc::default(),
         }
+    }
+
+    pub(super) fn timed_by(self, time: Arc<NodeTime>) -> Self {
+        Self { time, ..self }
     }
 
     pub(super) fn queueing(self, queue_bytes: usize) -> Self {

@@ -467,13 +467,13 @@ impl Reign {
                 return;
             }
         }
-        let (fitness, unix_ms) = self.fitness(lead);
+        let (fitness, time_ms) = self.fitness(lead);
         if fitness != Fitness::Fit {
             // None of these appends was taken up, so callers may send them to this leader again.
             let refusal = fitness.refusal().unwrap_or_else(|| AppendError::not_leader(None));
             return refuse_all(jobs, &refusal);
         }
-        let unix_ms = lead.watch.stamping_ms(unix_ms, self.sequencer.last_stamp());
+        let unix_ms = lead.watch.stamping_ms(time_ms, self.sequencer.last_stamp());
         let (mut submissions, replies): (Vec<_>, Vec<_>) =
             jobs.into_iter().map(Job::take_up).unzip();
         if submissions.iter().any(|(submission, _)| changes_class(submission)) {
@@ -482,7 +482,11 @@ impl Reign {
         let floor = lead.state.siblings().newest();
         self.sequencer.set_floor(floor);
         let now_ms = unix_ms.max(floor.max(self.sequencer.last_stamp()).unix_ms());
-        for (Submission { first_sent, .. }, _) in &mut submissions {
+        let is_behind = lead.watch.is_behind_stamps(time_ms, now_ms);
+        for (Submission { first_sent, request, .. }, _) in &mut submissions {
+            if is_behind {
+                request.events.iter_mut().for_each(|event| event.count_delay_from(time_ms));
+            }
             let busy_seconds = || lead.state.region(Region::busy_seconds);
             *first_sent = first_sent.map(|ago| lead.watch.age(now_ms, ago, busy_seconds));
         }

@@ -123,6 +123,8 @@ pub struct ShardParts {
     pub tls: Option<LiveTls>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
+    /// Judgement of its wall clock.
+    pub time: Arc<super::NodeTime>,
     /// Source of randomness.
     pub seeds: Arc<dyn Seeds>,
     /// Algorithm of signatures between regions.
@@ -265,7 +267,8 @@ impl Shard {
         let (jobs, queue) = mpsc::channel(JOBS_WAITING);
         let jobs_room = Arc::new(Semaphore::new(JOBS_BYTES));
         let stop = watch::Sender::new(false);
-        let inlet = Arc::new(Inlet::new().queueing(config.memory.imports));
+        let inlet = Inlet::new().queueing(config.memory.imports);
+        let inlet = Arc::new(inlet.timed_by(Arc::clone(&parts.time)));
         if config.has_backup {
             inlet.set_backup_check(BackupCheck::Pending);
         }

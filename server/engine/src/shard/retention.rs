@@ -100,7 +100,7 @@ impl Shard {
 
     async fn sweep(&self, sweeper: Sweeper, first: &Shard) -> anyhow::Result<Sweeper> {
         let state = Arc::clone(self.state());
-        let now_ms = self.inner.clock.unix_ms();
+        let Some(now_ms) = self.trusted_unix_ms() else { return Ok(sweeper) };
         let (mut sweeper, (), mut work) =
             step(sweeper, move |sweeper| sweeper.begin(&*state, now_ms)).await;
         let mut differs = false;

@@ -7,8 +7,9 @@ use anabranch_base::env::Clock;
 use super::Shard;
 use super::clock_guard::Reading;
 use super::inlet::Inlet;
+use super::node_time::NodeTime;
 
-/// Wall clock that shows no time while the [guard](super::clock_guard) doubts it.
+/// Wall clock that shows no time while the [guard](super::clock_guard) doubts it, or it lacks a [witness](super::node_time).
 #[derive(Clone)]
 pub(super) struct TrustedClock {
     pub(super) clock: Arc<dyn Clock>,
@@ -17,12 +18,17 @@ pub(super) struct TrustedClock {
 
 impl TrustedClock {
     pub(super) fn unix_ms(&self) -> Option<u64> {
-        let now = Reading { unix_ms: self.clock.unix_ms(), monotonic: self.clock.monotonic() };
-        self.inlet.believes_clock(now).then_some(now.unix_ms)
+        let now = Reading::of(&*self.clock);
+        (self.inlet.believes_clock(now) && self.inlet.time.is_witnessed()).then_some(now.unix_ms)
     }
 }
 
 impl Shard {
+    /// Returns the judgement of this node's clock, which all its shards share.
+    pub fn node_time(&self) -> &Arc<NodeTime> {
+        &self.inner.inlet.time
+    }
+
     /// Returns the wall time, unless this node doubts its clock, or has not checked it since its start or a jump.
     pub fn trusted_unix_ms(&self) -> Option<u64> {
         let clock = Arc::clone(&self.inner.clock);

@@ -34,11 +34,13 @@ pub enum Disaster {
     EverythingLost,
     /// A region that is cut off loses all disks but one.
     MajorityLost,
+    /// The clocks of one node, or of a whole region, leap ahead by days.
+    ClockLeap,
 }
 
 impl Disaster {
-    pub const ALL: [Self; 4] =
-        [Self::RegionLost, Self::Fork, Self::EverythingLost, Self::MajorityLost];
+    pub const ALL: [Self; 5] =
+        [Self::RegionLost, Self::Fork, Self::EverythingLost, Self::MajorityLost, Self::ClockLeap];
 }
 
 impl Operator {
@@ -49,6 +51,7 @@ impl Operator {
             Disaster::Fork => self.fork().await,
             Disaster::EverythingLost => self.lose_everything().await,
             Disaster::MajorityLost => self.lose_majority().await,
+            Disaster::ClockLeap => self.let_clocks_leap().await,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Scheduled backups while the wall clock steps.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anabranch_server::env::{Clock, SystemClock};
 use tempfile::TempDir;
@@ -74,6 +74,7 @@ async fn a_time_is_restored_although_a_wrong_clock_was_trusted_after_a_restart()
         eu.stop();
         eu.set_clock(ahead_ms);
         eu.spawn(anabranch::<&str>([]));
+        eventually("it is confirmed", || try_at(&eu, "confirm-clock").is_ok());
         let now_ms = SystemClock::new().unix_ms();
         marked(&place, |ms| ms.abs_diff(now_ms) > 86_400_000).await;
         sleep(Duration::from_secs(1)).await;
@@ -115,8 +116,9 @@ async fn a_doubted_clock_purges_nothing() {
         writer.append("brief-1", vec![event("Brief").payload(vec![7; 50]); 1_000]).await.unwrap();
     }
     at(&eu, "delete brief-1");
-    let jumped = Instant::now();
     eu.set_clock(YEAR_MS);
+    sleep(Duration::from_secs(12)).await;
+    assert!(oldest.exists(), "it has accepted appends for two seconds");
+    at(&eu, "confirm-clock");
     eventually("the clock is trusted in the end", || !oldest.exists());
-    assert!(jumped.elapsed() >= Duration::from_secs(10), "the only region doubts it for that long");
 }

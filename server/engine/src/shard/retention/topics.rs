@@ -65,7 +65,7 @@ impl Shard {
         shape: &Shape,
         stream: &str,
     ) -> anyhow::Result<Option<Cleaner>> {
-        let now_ms = self.inner.clock.unix_ms();
+        let Some(now_ms) = self.trusted_unix_ms() else { return Ok(Some(cleaner)) };
         let end = self.state().region(|region| revisions(region, stream));
         while end > 0 && cleaner.has_work(end, now_ms) {
             let state = Arc::clone(self.state());
