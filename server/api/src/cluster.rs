@@ -83,10 +83,13 @@ impl Cluster for Api {
         let confirming = async {
             let confirmed = self.gateway.shard_of_access().node_time().confirm();
             confirmed.map_err(|doubted| Status::failed_precondition(doubted.to_string()))?;
-            let (node, unix_ms) = (self.gateway.identity().node().0, self.gateway.clock().unix_ms());
+            let (node, unix_ms) =
+                (self.gateway.identity().node().0, self.gateway.clock().unix_ms());
             Ok(Response::new(v1::ConfirmClockResponse { node, unix_ms }))
         };
-        self.gateway.audited(&self.pass(request.extensions()), "confirm the clock", confirming).await
+        self.gateway
+            .audited(&self.pass(request.extensions()), "confirm the clock", confirming)
+            .await
     }
 
     async fn change_membership(
@@ -178,14 +181,26 @@ impl Api {
             self.gateway.gossip().ok_or_else(|| not_leader("this node is starting", None))?;
         let hold_timers = message.hold_timers;
         let goal = goal(message)?;
+        let write = async |record: anabranch_core::Event| {
+            let call = Call::new(self.gateway.own_pass(), Some(within / 2)).checked().to(shard);
+            self.gateway.append(call, Submission::from(record).into()).await
+        };
+        let of = shard.clone();
+        let holds = anabranch_base::env::blocking(move || of.shown_timer_holds()).await;
+        let was_held = holds.iter().any(|(name, _)| name == region.as_str());
         // Before the change, because the successor fires overdue timers at once.
         if hold_timers {
-            let call = Call::new(self.gateway.own_pass(), Some(within / 2)).checked().to(shard);
-            self.gateway
-                .append(call, Submission::from(holds::hold(region.as_str())).into())
-                .await?;
+            write(holds::hold(region.as_str())).await?;
         }
-        match regions::change(shard, &gossip, &region, &goal, deadline).await {
+        let changed = regions::change(shard, &gossip, &region, &goal, deadline).await;
+        let may_have_changed = matches!(
+            changed,
+            Ok(_) | Err(ChangeError::Undecided { .. } | ChangeError::Unfinished { .. })
+        );
+        if hold_timers && !was_held && !may_have_changed {
+            write(holds::release(region.as_str())).await?;
+        }
+        match changed {
             Ok(Changed { change, was_so }) => {
                 Ok(Response::new(v1::ChangeRegionResponse { change, was_so }))
             }

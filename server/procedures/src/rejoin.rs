@@ -8,6 +8,7 @@ use anabranch_client::wire::change_region_request::Goal;
 use anabranch_proto::convert::whole_status;
 use anyhow::{Context, Result, ensure};
 
+use crate::holds;
 use crate::recover::{self, Recovered};
 use crate::region::{Region, find};
 use crate::steps::{ATTEMPT, Steps};
@@ -89,6 +90,8 @@ impl Plan<'_> {
             let agrees = was_rebuilt
                 && verify::through(self.kept).await.is_ok_and(|it| it.is_some_and(|it| it.holds()));
             ensure!(agrees, "{name} answers; stop its nodes, and keep their disks");
+            // An earlier run may have taken the rebuilt region for stopped, and was interrupted before its refusal.
+            holds::release(self.member, name).await?;
             return Ok(false);
         }
         self.change(Goal::Seal, !is_removed).await?;

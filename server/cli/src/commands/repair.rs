@@ -117,7 +117,7 @@ pub fn print_warnings(Summary { left_out, overtaken, renamed_lists, .. }: &Summa
     }
     if *left_out > 0 {
         eprintln!(
-            "warning: {left_out} events were left out, and are listed above with their reasons"
+            "warning: {left_out} events were left out, not counting the store's own records in streams that begin with `$`; all are listed above with their reasons"
         );
     }
 }

@@ -235,3 +235,13 @@ fn a_revocation_or_a_deletion_says_if_it_stays_in_one_region() {
         [1, 1, 0]
     );
 }
+
+#[test]
+fn a_removal_that_is_refused_leaves_no_hold() {
+    let (_dir, [_eu, us]) = two_regions();
+    for region in ["eu", "typo"] {
+        try_at(&us, &format!("regions remove {region} --accept-loss test --hold-timers"))
+            .unwrap_err();
+        assert_eq!(at(&us, "timers release"), "timers are not held\n");
+    }
+}

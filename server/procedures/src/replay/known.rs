@@ -69,9 +69,11 @@ impl Known {
         let replaces = matches!(lost.kind, Kind::Deletion | Kind::Declaration);
         let known = self.streams.entry(stream.clone()).or_default();
         if !known.is_current || replaces {
-            // The last events may be deleted, and an expected revision counts them.
+            // The last events may be deleted, and an expected revision counts them. The store's own streams lose none,
+            // and a listing may count them once for each shard.
+            let may_end_deleted = (compacts || replaces) && !stream.starts_with('$');
             let length =
-                if compacts || replaces { partitions::length(member, stream).await? } else { 0 };
+                if may_end_deleted { partitions::length(member, stream).await? } else { 0 };
             known.read(member, stream, compacts).await?;
             known.length = known.length.max(length);
             known.is_current = true;

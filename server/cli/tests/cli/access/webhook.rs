@@ -242,6 +242,8 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
     us.await_done(&format!("{recover} admin --dry-run"));
     us.refuses(&format!("{recover} operator"), "only to a user with the permission `administer`");
     us.done(&format!("{recover} admin"));
+    assert!(posted(&us).await.is_empty(), "the acknowledgements have come back too");
+    us.done("groups reset hook start");
     assert_eq!(posted(&us).await, ids);
 }
 
