@@ -16,7 +16,13 @@ spec:
       {{- include "anabranch.selector" . | nindent 6 }}
       app.kubernetes.io/component: nodes
   endpoints:
-    - {port: console, path: /metrics, interval: 15s}
+    - port: console
+      path: /metrics
+      interval: 15s
+      # The operator gives each target the label `service`, so Prometheus renames that of the metrics.
+      metricRelabelings:
+        - {action: replace, sourceLabels: [exported_service], regex: (.+), targetLabel: service}
+        - {action: labeldrop, regex: exported_service}
 {{- end }}
 {{- if .Values.monitoring.alerts }}
 ---
