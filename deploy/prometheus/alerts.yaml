@@ -274,6 +274,12 @@ groups:
         annotations:
           summary: "{{ $labels.region }}: node {{ $labels.node }} has not read all its data for 30 days"
           runbook_url: docs/runbooks/damaged-record.md
+      - alert: AnabranchArchiveScrubOld
+        expr: max by (installation, region) (min by (installation, region, shard) (anabranch_archive_scrub_age_seconds)) > 30 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: no node has read the whole archive for 30 days"
+          runbook_url: docs/runbooks/damaged-record.md
 
       - alert: AnabranchOpenFiles
         expr: |

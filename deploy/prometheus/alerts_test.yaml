@@ -178,6 +178,19 @@ tests:
           - exp_labels: {severity: ticket, region: eu, to: us}
             exp_annotations: {summary: "eu: the clock differs from that of us by 500ms", runbook_url: docs/runbooks/clock.md}
 
+  - name: An archive that only followers have not read
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_archive_scrub_age_seconds{region="eu", node="1"}', values: 3000000x5}
+      - {series: 'anabranch_archive_scrub_age_seconds{region="eu", node="2"}', values: 600x5}
+      - {series: 'anabranch_archive_scrub_age_seconds{region="us", node="1"}', values: 3000000x5}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: AnabranchArchiveScrubOld
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: us}
+            exp_annotations: {summary: "us: no node has read the whole archive for 30 days", runbook_url: docs/runbooks/damaged-record.md}
+
   - name: A clock that has leapt
     interval: 1m
     input_series:

@@ -162,6 +162,9 @@ impl Page {
     pub(super) fn heads_repairs(&mut self, repairs: u64) {
         self.counter("heads_repairs", "Repairs of damaged files of heads", [([], repairs)])
     }
+    pub(super) fn archive_scrub_age(&mut self, seconds: u64) {
+        self.gauge("archive_scrub_age_seconds", "Time since this node last began a whole reading of the archive, also across restarts; 0 without an archive. Only leaders read it, so take the least value of a region", [([], seconds)])
+    }
     pub(super) fn integrity(&mut self, age: std::time::Duration, is_damaged: bool, repairs: u64) {
         self.gauge("scrub_age_seconds", "Time since the last scrub has read all data of this node, or else since the node's start", [([], age.as_secs())]);
         self.gauge("damaged", "1 if this node has found a damaged file, and has not repaired it yet; otherwise 0", [([], u64::from(is_damaged))]);

@@ -219,6 +219,8 @@ impl Readings {
         page.heads_blocks_read(heads.blocks_read);
         page.heads_repairs(heads.repairs);
         let integrity = shard.state().integrity().clone();
+        let age = |since_ms: u64| self.0.clock.unix_ms().saturating_sub(since_ms) / 1_000;
+        page.archive_scrub_age(integrity.archive_scrubbed_ms.map_or(0, age));
         page.integrity(integrity.scrubbed.elapsed(), integrity.damage.is_some(), tally.repairs());
     }
 

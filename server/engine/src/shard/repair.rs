@@ -35,6 +35,8 @@ const RESTARTS_MAX: u8 = 3;
 pub struct Integrity {
     /// End of the last whole pass of the scrub, or else the start of the node.
     pub scrubbed: Instant,
+    /// Start of this node's last whole pass over the archive, in Unix milliseconds. Without one, the time at which it was due.
+    pub archive_scrubbed_ms: Option<u64>,
     /// Damage that is not repaired: the file, and the reason why it is still damaged.
     pub damage: Option<String>,
 }

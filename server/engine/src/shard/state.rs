@@ -38,6 +38,10 @@ pub struct BackupStatus {
     pub first_needed: u64,
     /// Reason why the last run has failed.
     pub problem: Option<String>,
+    /// True once this process has seen the log continue the backup.
+    pub was_continued: bool,
+    /// True if the backup has got other entries since.
+    pub has_second_writer: bool,
 }
 
 /// Position up to which this node has applied the log.
@@ -102,7 +106,11 @@ impl ShardState {
             terms: Mutex::default(),
             archive_problem: Mutex::default(),
             backup: Mutex::default(),
-            integrity: Mutex::new(Integrity { scrubbed: Instant::now(), damage: None }),
+            integrity: Mutex::new(Integrity {
+                scrubbed: Instant::now(),
+                archive_scrubbed_ms: None,
+                damage: None,
+            }),
             siblings: Siblings::default(),
         }
     }

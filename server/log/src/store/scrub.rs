@@ -42,6 +42,8 @@ pub enum ScrubError {
 pub struct Scrubber {
     store: Store,
     reads_archive: bool,
+    /// Entry before which an earlier pass has read the parts in the archive.
+    archive_from: u64,
     has_read_base: bool,
     /// Entries that are still to be read.
     kept: Range<u64>,
@@ -60,6 +62,7 @@ impl Store {
         Scrubber {
             store: self.clone(),
             reads_archive,
+            archive_from: 0,
             has_read_base: false,
             kept,
             live: 0..committed_end,
@@ -82,6 +85,16 @@ impl Scrubber {
     /// Returns true once the pass has no more steps.
     pub fn is_done(&self) -> bool {
         self.has_read_base && self.kept.is_empty() && self.live.is_empty()
+    }
+
+    /// Leaves out the archived parts before an entry that [`archive_read`](Self::archive_read) has returned.
+    pub fn resuming(self, archive_from: u64) -> Self {
+        Self { archive_from, ..self }
+    }
+
+    /// Returns the entry before which all archived parts are read.
+    pub fn archive_read(&self) -> u64 {
+        self.archive_from
     }
 
     /// Reads a little more, and returns the number of bytes.
@@ -117,10 +130,12 @@ impl Scrubber {
 
     /// Checks a part in the archive, if this pass reads the archive.
     fn pass_archived(&mut self, part: &Part) -> Result<usize, ScrubError> {
-        let checked = self.reads_archive.then(|| self.store.verify_part(part));
+        let is_due = self.reads_archive && part.entries().end > self.archive_from;
+        let checked = is_due.then(|| self.store.verify_part(part));
         let bytes = checked.map_or(Ok(0), |checked| checked.map(|()| part.bytes as usize));
         let bytes = unless_unreachable(bytes)?;
         self.kept.start = part.entries().end;
+        self.archive_from = self.archive_from.max(self.kept.start);
         Ok(bytes)
     }
 
