@@ -62,7 +62,7 @@ use crate::keys::at_rest::AtRest;
 use crate::kurrentdb::{KurrentDb, Port};
 use crate::raft::{self, Identity, RaftService};
 use crate::regions;
-use crate::shard::{NodeTime, ArchiveTimes, Shard, ShardConfig, ShardParts, Siblings};
+use crate::shard::{ArchiveTimes, NodeTime, Shard, ShardConfig, ShardParts, Siblings};
 use crate::telemetry::{ReadingParts, Readings};
 use crate::traces::Traces;
 use crate::views::states::SharedStates;
@@ -201,7 +201,8 @@ impl Node {
         let gossip_world = open_gossip(&config, &environment).await?;
         let (publish, gossip_known) = watch::channel(None);
         let identity = Identity::new(config.region.clone(), config.node);
-        let identity = Arc::new(identity.of_cluster(&config.cluster).reading(environment.reads));
+        let identity = identity.of_cluster(&config.cluster).claiming(config.claim.clone());
+        let identity = Arc::new(identity.reading(environment.reads));
         let traces = match &config.collector {
             Some(to) => Traces::to(to, &environment.net, config.region.as_str(), config.node.0)?,
             None => Traces::default(),

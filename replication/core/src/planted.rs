@@ -282,6 +282,8 @@ bugs! {
     RevocationsDropped = "revocations-dropped",
     /// A node deletes and fires by a clock that no witness confirms (law of repairs).
     ClockUnwitnessed = "clock-unwitnessed",
+    /// A copy of a region's disks writes to the archive, the backup and the keys of the original (law of repairs).
+    ClaimIgnored = "claim-ignored",
     /// Timers fire although they are held (law of repairs).
     TimerHoldIgnored = "timer-hold-ignored",
     /// A new leader leaves out the timers that were due before it led (law of timers).

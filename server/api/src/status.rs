@@ -188,7 +188,10 @@ impl Api {
         let cut_off = self.gateway.why_no_users();
         let trouble = shard.trouble();
         // The trouble of a leader names its clock already.
-        let clock = shard.node_time().problem().filter(|_| shard.node_time().may_lead() || trouble.is_none());
+        let clock = shard
+            .node_time()
+            .problem()
+            .filter(|_| shard.node_time().may_lead() || trouble.is_none());
         let payloads = shard.payloads_problem();
         let incomplete = shard.incomplete_problem();
         let leads = shard.raft().leadership().borrow().mine;

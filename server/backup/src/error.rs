@@ -60,6 +60,14 @@ pub enum Error {
         /// Owner that was asked for.
         expected: Owner,
     },
+    /// Other nodes write to this place.
+    #[error(transparent)]
+    Claimed(#[from] anabranch_log::archive::Claimed),
+    /// The store does not refuse a conditional write.
+    #[error(
+        "the store replaces an object although it is told not to; it must support `If-None-Match`"
+    )]
+    Unconditional,
     /// The log is shorter than the backup, or has gone another way.
     #[error(
         "the log does not continue the backup: entry {index} is missing or different. If the region's disks \

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
+use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
-use object_store::{GetOptions, GetResult, ObjectMeta, ObjectStoreExt, PutMode, UpdateVersion};
+use object_store::{
+    GetOptions, GetResult, ListResult, ObjectMeta, ObjectStoreExt, PutMode, UpdateVersion,
+};
 use tokio::time::timeout;
 
 use crate::{Error, Place};
@@ -33,10 +36,10 @@ pub enum Write {
 }
 
 impl Place {
-    /// Writes a file into a region's part of the store, reads it, and removes it.
+    /// Writes a file into a region's part of the store, reads and lists it, and removes it.
     ///
     /// # Errors
-    /// [`Error::Store`], [`Error::Denied`] or [`Error::Silent`], as for all calls.
+    /// [`Error::Unconditional`]; [`Error::Store`], [`Error::Denied`] or [`Error::Silent`], as for all calls.
     pub async fn probe(address: &str, region: &str, file: &str, write: Write) -> Result<(), Error> {
         let root = Self::open_briefly(address)?;
         // A new folder would stay, and belong to the user who checks.
@@ -46,8 +49,21 @@ impl Place {
             Write::Plain => place.put(file, PROBE).await?,
             Write::IfAbsent => place.put_if_absent(file, PROBE).await?,
         }
-        let read = place.get(file, PROBE.len() as u64).await;
-        place.remove(file).await.and(read.map(drop))
+        let used = async {
+            if let Write::IfAbsent = write {
+                place.put_if_absent(file, PROBE.slice(1..)).await?;
+            }
+            let is_kept = place.get(file, PROBE.len() as u64).await? == PROBE;
+            place.files().await?;
+            is_kept.then_some(()).ok_or(Error::Unconditional)
+        };
+        let used = used.await;
+        place.remove(file).await.and(used)
+    }
+
+    /// Returns true if an address has a file. Does not wait long.
+    pub async fn has_briefly(address: &str, file: &str) -> Result<bool, Error> {
+        Self::open_briefly(address)?.has(file).await
     }
 
     /// Reads a file.
@@ -156,19 +172,39 @@ impl Place {
 
     /// Returns the names of the files in this place.
     pub async fn files(&self) -> Result<Vec<String>, Error> {
-        let listed = self.wait(0, self.store.list_with_delimiter(Some(&self.path("")))).await??;
-        Ok(listed
-            .objects
-            .iter()
-            .filter_map(|it| it.location.filename())
-            .map(str::to_owned)
-            .collect())
+        self.list(|page| page.objects.into_iter().map(|it| it.location).collect()).await
     }
 
     /// Returns the names of the folders in this place.
     pub(crate) async fn folders(&self) -> Result<Vec<String>, Error> {
-        let listed = self.wait(0, self.store.list_with_delimiter(Some(&self.path("")))).await??;
-        Ok(listed.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+        self.list(|page| page.common_prefixes).await
+    }
+
+    /// Lists this place. The time limit is for each page, because a million files take minutes.
+    async fn list(&self, pick: fn(ListResult) -> Vec<Path>) -> Result<Vec<String>, Error> {
+        let names_in =
+            |page| Vec::from_iter(pick(page).iter().filter_map(Path::filename).map(str::to_owned));
+        let folder = self.path("");
+        let Some(store) = &self.paged else {
+            return Ok(names_in(
+                self.wait(0, self.store.list_with_delimiter(Some(&folder))).await??,
+            ));
+        };
+        let prefix = (!folder.as_ref().is_empty()).then(|| format!("{folder}/"));
+        let (mut names, mut page_token) = (Vec::new(), None);
+        loop {
+            let options = PaginatedListOptions {
+                delimiter: Some("/".into()),
+                page_token,
+                ..Default::default()
+            };
+            let page = self.wait(0, store.list_paginated(prefix.as_deref(), options)).await??;
+            names.extend(names_in(page.result));
+            page_token = page.page_token.filter(|token| !token.is_empty());
+            if page_token.is_none() {
+                return Ok(names);
+            }
+        }
     }
 
     pub(crate) async fn remove(&self, file: &str) -> Result<(), Error> {

@@ -12,6 +12,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::list::PaginatedListStore;
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
@@ -28,12 +29,19 @@ const READ_AHEAD: usize = 4;
 /// release 0.2.0 reads no pages, and no larger file.
 pub(crate) const MANIFEST_BYTES_MAX: u64 = if cfg!(test) { 4096 } else { 256 * 1024 * 1024 };
 
+/// A store that lists its files page by page.
+pub(crate) trait Paged: PaginatedListStore + std::fmt::Debug {}
+
+impl<T: PaginatedListStore + std::fmt::Debug> Paged for T {}
+
 /// Place of the backup of one region.
 #[derive(Debug, Clone)]
 pub struct Place {
     /// Address that was opened. A child keeps it.
     pub(crate) address: String,
     pub(crate) store: Arc<dyn ObjectStore>,
+    /// The same store, if it lists its files page by page.
+    pub(crate) paged: Option<Arc<dyn Paged>>,
     pub(crate) prefix: String,
     /// Root of the store, if it is a folder.
     pub(crate) folder: Option<PathBuf>,
@@ -63,6 +71,7 @@ impl Place {
             return Ok(Self {
                 address: address.to_owned(),
                 store,
+                paged: None,
                 prefix: String::new(),
                 folder: Some(folder),
                 patience,
@@ -79,13 +88,13 @@ impl Place {
         };
         // The client's own time limit is for a whole transfer, and would end a slow one.
         macro_rules! build {
-            ($builder:expr) => {
-                Arc::new(
-                    $builder.with_retry(retry).with_config("timeout".parse()?, "1day").build()?,
-                )
-            };
+            ($builder:expr) => {{
+                let builder = $builder.with_retry(retry).with_config("timeout".parse()?, "1day");
+                let store = Arc::new(builder.build()?);
+                (store.clone() as Arc<dyn ObjectStore>, store as Arc<dyn Paged>)
+            }};
         }
-        let store: Arc<dyn ObjectStore> = match scheme {
+        let (store, paged) = match scheme {
             "s3" => build!(AmazonS3Builder::from_env().with_bucket_name(bucket)),
             "gs" => build!(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket)),
             "az" => build!(MicrosoftAzureBuilder::from_env().with_container_name(bucket)),
@@ -94,6 +103,7 @@ impl Place {
         Ok(Self {
             address: address.to_owned(),
             store,
+            paged: Some(paged),
             prefix: prefix.to_owned(),
             folder: None,
             patience,
@@ -111,6 +121,7 @@ impl Place {
         Self {
             address: String::new(),
             store: Arc::new(ThrottledStore::new(InMemory::new(), delays)),
+            paged: None,
             prefix: String::new(),
             folder: None,
             patience: PATIENCE,

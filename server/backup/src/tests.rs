@@ -1,5 +1,6 @@
 //! Tests with a log in memory, and a backup in a folder.
 
+mod listing;
 mod parts;
 
 use std::fs;

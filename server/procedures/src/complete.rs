@@ -6,9 +6,10 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use anabranch_backup::{Source, Writer};
+use anabranch_backup::{Place, Source, Writer};
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{ChangeRegionRequest, StatusResponse};
+use anabranch_log::archive::Claim;
 use anabranch_log::disk::{Disk, OpenMode};
 use anabranch_proto::convert::whole_status;
 use anabranch_server::config::{Backup, Config};
@@ -146,7 +147,10 @@ impl<'a> Plan<'a> {
                 Step::TakeOver(backup) => {
                     drop(
                         steps
-                            .until(async || take_over(self.region, self.storage, backup).await)
+                            .until(async || {
+                                take_over(self.region, self.storage, backup, &self.config.claim())
+                                    .await
+                            })
                             .await?,
                     );
                 }
@@ -246,19 +250,25 @@ pub async fn take_over(
     region: &Region,
     storage: &dyn Storage,
     backup: &Backup,
+    claim: &Claim,
 ) -> Result<Vec<String>> {
     let log = RemoteLog::open(region, 0, None).await?;
     let name = log.owner().region.as_str();
     let mut places = Vec::new();
     for address in backup.keys_to.iter().chain([&backup.to]) {
-        storage
-            .backups(address)?
-            .create_child(name)?
-            .set_writer(Writer::Chosen(log.life()))
-            .await?;
+        let place = storage.backups(address)?.create_child(name)?;
+        place.set_claim(log.life(), claim).await?;
+        place.set_writer(Writer::Chosen(log.life())).await?;
         places.push(format!("{address}/{name}"));
     }
     Ok(places)
+}
+
+/// Lets a running region write to its archive, after all its nodes have got other addresses. Returns that place.
+pub async fn take_over_archive(region: &Region, address: &str, claim: &Claim) -> Result<String> {
+    let name = region.leader(0).await?.1.region;
+    Place::open(address)?.child(&name).replace_claims(claim).await?;
+    Ok(format!("{address}/{name}"))
 }
 
 fn noted(disk: &dyn Disk) -> io::Result<Vec<u8>> {

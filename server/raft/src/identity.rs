@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicIsize, Ordering};
 
 use anabranch_core::{Format, Incarnation, NodeId, RegionName, ShardId};
+use anabranch_log::archive::Claim;
 use anabranch_proto::internal::Frame;
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -23,6 +24,7 @@ pub struct Identity {
     /// Incarnations according to the data folder. They count for a log that cannot tell its own.
     recorded: RwLock<BTreeMap<ShardId, Incarnation>>,
     reads: Format,
+    claim: Claim,
     /// Releases of the other nodes of the region.
     announced: RwLock<BTreeMap<u64, Announced>>,
     /// Number of shards that want to restart this node for a repair.
@@ -39,6 +41,7 @@ impl Identity {
             incarnations: RwLock::default(),
             recorded: RwLock::default(),
             reads: Format::NEWEST,
+            claim: Claim::default(),
             announced: RwLock::default(),
             restarts: AtomicIsize::default(),
         }
@@ -46,6 +49,14 @@ impl Identity {
     /// Adds the name of the cluster.
     pub fn of_cluster(self, cluster: &str) -> Self {
         Self { cluster: cluster.to_owned(), ..self }
+    }
+    /// Adds the addresses by which the region differs from a copy of its disks.
+    pub fn claiming(self, claim: Claim) -> Self {
+        Self { claim, ..self }
+    }
+    /// Returns these addresses.
+    pub fn claim(&self) -> &Claim {
+        &self.claim
     }
     /// Sets the newest format that this node reads.
     pub fn reading(self, reads: Format) -> Self {

@@ -45,7 +45,12 @@ pub type Replies = Pin<Box<dyn Stream<Item = Result<Frame, Status>> + Send>>;
 impl RaftService {
     /// Returns a service without shards.
     pub fn new(identity: Arc<Identity>) -> Self {
-        Self { identity, shards: Arc::default(), alarm: Arc::default(), tell_time: Arc::new(|| None) }
+        Self {
+            identity,
+            shards: Arc::default(),
+            alarm: Arc::default(),
+            tell_time: Arc::new(|| None),
+        }
     }
     /// Sets the answer to a [`TimeAsker`](crate::TimeAsker).
     pub fn telling_time(self, tell: impl Fn() -> Option<Bytes> + Send + Sync + 'static) -> Self {

@@ -9,6 +9,7 @@ use anabranch_core::region::REMEMBERED_BYTES;
 use anabranch_core::shard::SHARDS_MAX;
 use anabranch_core::{Limits, NodeId, RegionName};
 use anabranch_gossip::{Compression, PeerRegion};
+use anabranch_log::archive::Claim;
 
 use super::ReplicationCompression;
 use super::error::ConfigError;
@@ -69,6 +70,7 @@ pub struct ValidConfig {
     /// Bytes of memory in which a shard remembers requests, to recognize their retries.
     pub(crate) remembered: usize,
     pub(crate) trusts_clock: bool,
+    pub(crate) claim: Claim,
     pub(crate) key_sizes: keys::Sizes,
     pub(crate) log_level: tracing::Level,
     pub(crate) collector: Option<Collector>,
@@ -198,6 +200,11 @@ impl ValidConfig {
 }
 
 impl Config {
+    /// Returns the claim of this region's nodes to its archive, its backups and its saved keys.
+    pub fn claim(&self) -> Claim {
+        Claim::new(&self.cluster, self.nodes.iter().map(|node| (&*node.raft, &*node.api)))
+    }
+
     /// Returns the source of the master key, if there is one.
     ///
     /// # Errors
@@ -287,6 +294,7 @@ impl Config {
             admission: admission(&self)?,
             remembered: REMEMBERED_BYTES,
             trusts_clock: false,
+            claim: self.claim(),
             key_sizes: keys::Sizes::default(),
             log_level: log_level(&self.log_level)?,
             collector: self.traces_to.as_deref().map(collector).transpose()?,

@@ -151,6 +151,11 @@ impl Schedule {
         // A chosen log stays so until the newest generation is its own.
         let before = (is_chosen && current.is_some()).then_some(Writer::Chosen(life));
         self.sources.claim(to, before).await?;
+        ensure!(
+            !self.sources.shards.iter().any(|shard| shard.state().backup().has_second_writer),
+            "a second writer, such as a copy of this region's disks, has written to {to}/{region}. Stop it, and \
+             give this region a new backup.to before it restarts (docs/runbooks/backups.md)"
+        );
         if let Some((generation, whole)) = current {
             self.update(&place, generation).await?;
             let keep_ms = u64::try_from(self.settings.keep.0.as_millis()).unwrap_or(u64::MAX);
@@ -225,9 +230,10 @@ impl Schedule {
         self.copy_to(&backup).await?;
         let began_ms = began_ms?;
         let shards = self.sources.shards.iter();
-        let newest = shards.map(|shard| shard.state().region(|it| it.newest_stamp())).max();
+        let newest = shards.clone().map(|shard| shard.state().region(|it| it.newest_stamp())).max();
         place.mark_whole(generation, began_ms, newest.unwrap_or_default()).await?;
         self.shard.state().backup().until_ms = Some(began_ms);
+        shards.for_each(|shard| shard.state().backup().was_continued = true);
         Ok(())
     }
 

@@ -49,7 +49,7 @@ fn parts(disk: &MemoryDisk) -> ShardParts {
     let disk = Arc::new(disk.clone());
     let states = Arc::new(MemoryStates::new());
     ShardParts {
-time: Default::default(),
+        time: Default::default(),
         siblings: Default::default(),
         scheme: Arc::new(anabranch_server::env::Ed25519),
         keys: None,

@@ -147,7 +147,7 @@ impl World {
         let on_disk = Arc::new(disk.clone());
         let beside = Arc::new(states.clone());
         let parts = ShardParts {
-time: Default::default(),
+            time: Default::default(),
             siblings: Default::default(),
             scheme: Arc::new(anabranch_server::env::Ed25519),
             keys: None,

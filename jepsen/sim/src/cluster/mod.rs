@@ -1,5 +1,6 @@
 //! Whole cluster in one thread: hosts, links, disks and clocks, and the faults that can be done to them.
 
+mod copy;
 mod cramped;
 mod search;
 mod seat;
@@ -144,10 +145,18 @@ impl Cluster {
     /// # Errors
     /// It is not valid.
     pub fn reconfigure(&self, at: NodeAt, config: Config) -> anyhow::Result<()> {
+        self.seat(at).configure(self.validate(at, config)?);
+        Ok(())
+    }
+
+    fn validate(
+        &self,
+        at: NodeAt,
+        config: Config,
+    ) -> anyhow::Result<anabranch_server::config::ValidConfig> {
         let config = config.validate().with_context(|| format!("configure {at}"))?;
         let config = config.with_master_key(self.shape.forgets.then(|| master_keys(1)));
-        self.seat(at).configure(config.remembering(self.shape.remembered));
-        Ok(())
+        Ok(config.remembering(self.shape.remembered))
     }
 
     /// Returns the configuration with which a node begins.

@@ -157,6 +157,30 @@ impl Seat {
         }
     }
 
+    /// Returns a seat elsewhere, with the keys of this one, and the disk that it would have after a loss of power.
+    pub(super) fn copy(&self, at: NodeAt, ip: IpAddr, storage: SimStorage) -> Self {
+        let disk = self.storage.disk.fork(0);
+        disk.crash();
+        storage.set_back(&disk);
+        let Self { seed, encrypts, forgets, is_cramped, purges, .. } = *self;
+        let (weather, journal, sightings) = (self.weather.clone(), self.journal.clone(), None);
+        let copy = Self::new(SeatParts {
+            at,
+            ip,
+            storage,
+            seed,
+            weather,
+            journal,
+            encrypts,
+            forgets,
+            is_cramped,
+            purges,
+            sightings,
+        });
+        copy.sitting.lock().lives = self.lives();
+        copy
+    }
+
     /// Sets the configuration for the next start.
     pub fn configure(&self, config: ValidConfig) {
         self.sitting.lock().config = Some(config);

@@ -11,6 +11,7 @@ mod disasters;
 mod hands;
 mod judge;
 mod operator;
+mod staging;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -40,7 +41,10 @@ pub(super) fn run(settings: &Settings) -> anyhow::Result<Findings> {
     let mut random = seeds::rng(seed, "drill");
     let disaster = *Disaster::ALL.choose(&mut random).expect("there are disasters");
     let struck = random.random_range(0..shape.regions());
-    shape.backs_up |= disaster == Disaster::EverythingLost;
+    shape.backs_up |= matches!(disaster, Disaster::EverythingLost | Disaster::DisksCopied);
+    if disaster == Disaster::DisksCopied {
+        shape.nodes[struck] = 1;
+    }
     if disaster == Disaster::MajorityLost {
         shape.nodes[struck] = shape.nodes[struck].max(3);
     }

@@ -144,7 +144,7 @@ impl Cluster {
         let disk = Arc::new(MemoryDisk::new(identity.node().0));
         let states = Arc::new(MemoryStates::new());
         let parts = ShardParts {
-time: Default::default(),
+            time: Default::default(),
             siblings: Default::default(),
             scheme: Arc::new(anabranch_base::env::Ed25519),
             keys: None,

@@ -52,11 +52,11 @@ pub enum Command {
         )]
         config: PathBuf,
     },
-    /// After the restore of an installation, let this running region take over the destinations backup.to and
-    /// backup.keys-to
+    /// Let this running region take over the destinations backup.to, backup.keys-to and archive.to
     ///
-    /// The region then adds its scheduled backups there, and later prunes the older ones. Never run this
-    /// command in a test of a restore.
+    /// Run it after the restore of an installation, or after all nodes of a region have got new addresses. The region
+    /// then adds its scheduled backups there, and later prunes the older ones. Never run this command in a test of a
+    /// restore, or on a copy of production's disks.
     TakeOver {
         /// Configuration file of a node of the region
         #[arg(
@@ -110,15 +110,27 @@ pub async fn run(command: Command) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn take_over(config: &Path) -> Result<()> {
-    let Some(backup) = Config::read(config)?.backup else {
-        return Err(WrongUsage("the configuration has no backup.to".to_owned()).into());
-    };
-    let storage = Environment::system().storage;
-    for place in complete::take_over(&region_of(config)?, &*storage, &backup).await? {
-        println!("{place} is taken over");
+async fn take_over(file: &Path) -> Result<()> {
+    let config = Config::read(file)?;
+    if config.backup.is_none() && config.archive.is_none() {
+        return Err(
+            WrongUsage("the configuration has no backup.to or archive.to".to_owned()).into()
+        );
     }
-    println!("backups resume within {}", backup.every);
+    let (region, claim) = (region_of(file)?, config.claim());
+    if let Some(backup) = &config.backup {
+        let storage = Environment::system().storage;
+        for place in complete::take_over(&region, &*storage, backup, &claim).await? {
+            println!("{place} is taken over");
+        }
+        println!("backups resume within {}", backup.every);
+    }
+    if let Some(archive) = &config.archive {
+        println!(
+            "{} is taken over",
+            complete::take_over_archive(&region, &archive.to, &claim).await?
+        );
+    }
     Ok(())
 }
 

@@ -3,14 +3,17 @@
 mod check;
 
 use std::io::{ErrorKind, Write};
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use anabranch_server::config::ValidConfig;
 use anabranch_server::config::{Config, Overrides};
 use anabranch_server::env::{OffsetClock, RealStorage, forbid_core_dumps, memory_granted};
 use anabranch_server::node::{Environment, INHERITED_OPEN, Node, looks_inherited};
 use anabranch_server::telemetry::log_to_stderr;
 use anyhow::{Context, Result};
+use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Exit;
@@ -67,6 +70,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     if args.check {
         check::files(&effective, &config).await?;
         let mut warnings = check::data(&effective, &config).await.context(START)?;
+        check::archive(&effective, &config).await?;
         if is_open {
             warnings.push(OPEN.to_owned());
         } else if looks_inherited(&config, &RealStorage) {
@@ -109,7 +113,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let node = tokio::select! {
         biased;
         () = stop.asked() => return Ok(Exit::Done),
-        node = Node::start(config, environment) => node.context(START)?,
+        node = start(config, environment) => node.context(START)?,
     };
     let exit = tokio::select! {
         biased;
@@ -125,6 +129,17 @@ pub async fn run(args: Args) -> Result<Exit> {
         biased;
         () = stop.asked() => Ok(Exit::Failed),
         () = node.drain() => Ok(exit),
+    }
+}
+
+/// Starts a node. A task that gives up on a damaged file unwinds with its reason, and has printed nothing.
+async fn start(config: ValidConfig, environment: Environment) -> Result<Node> {
+    match AssertUnwindSafe(Node::start(config, environment)).catch_unwind().await {
+        Ok(started) => Ok(started?),
+        Err(reason) => match reason.downcast::<String>() {
+            Ok(reason) => Err(anyhow::Error::msg(*reason)),
+            Err(panic) => std::panic::resume_unwind(panic),
+        },
     }
 }
 

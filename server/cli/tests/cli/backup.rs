@@ -1,6 +1,7 @@
 //! Drills of docs/recover/backup-and-restore.md: back up, destroy, restore, and compare.
 
 mod clock;
+mod copies;
 mod keys;
 mod purged;
 mod scheduled;
@@ -13,6 +14,7 @@ use std::process::Command;
 use anabranch_client::{ReadError, event};
 use anabranch_server::utc::utc;
 
+pub use self::copies::copy_of;
 use crate::anabranch;
 use crate::groups::client;
 use crate::lifecycle::{agree, at, refused, try_at};

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use anabranch_client::{Expect, event};
 
 use crate::groups::client;
-use crate::lifecycle::at;
-use crate::region::{Region, eventually, one_region};
+use crate::lifecycle::{at, refused};
+use crate::region::{Region, eventually, one_region, regions_down};
 
 const STREAMS: usize = 24;
 
@@ -51,4 +51,28 @@ async fn revisions_continue_after_a_crash_and_after_files_of_heads_are_damaged_o
     fs::remove_file(newest_file(&eu)).unwrap();
     eu.start();
     append_to_each(&eu, Expect::Revision(3)).await;
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_rebuild_its_heads_says_so_when_it_exits() {
+    let (_dir, [mut eu]) = regions_down(["eu"]);
+    eu.configure(
+        r#"log = { heads-cache-size = "2KiB", segment-size = "64KiB", compact-every = "100ms", purge-after = "1ms" }"#,
+    );
+    eu.start();
+    append_to_each(&eu, Expect::NoStream).await;
+    for _ in 0..10 {
+        let events = vec![event("Brief").payload(vec![7; 50]); 1_000];
+        client("eu", &eu).append("brief-1", events).await.unwrap();
+    }
+    at(&eu, "delete brief-1");
+    eventually("the log is purged", || eu.data().join("shard-0/snapshot/current").exists());
+    append_to_each(&eu, Expect::Revision(0)).await;
+    eu.kill();
+    let files = fs::read_dir(eu.data().join("shard-0/heads")).unwrap();
+    let oldest = files.map(|file| file.unwrap().path()).min().unwrap();
+    let mut damaged = fs::read(&oldest).unwrap();
+    damaged[3] ^= 1;
+    fs::write(&oldest, damaged).unwrap();
+    refused(&eu, "serve", "a file of stream heads is damaged");
 }

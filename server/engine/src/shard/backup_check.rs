@@ -25,9 +25,9 @@ pub enum BackupCheck {
 /// Proof that a log has lost entries which its backup holds.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the backup in {place} is ahead of this region's log: its disks were rolled back to an older copy, or lost. \
-     The region does not write, since it would use event numbers twice; put back its newest disks, or empty \
-     them and run `anabranch restore` (docs/runbooks/region-set-back.md)"
+    "the backup in {place} is ahead of this region's log: its disks were rolled back to an older copy or lost, \
+     or a copy of them has written there. The region does not write, since it could use event numbers twice; \
+     keep its disks, and compare them with the backup (docs/runbooks/region-set-back.md)"
 )]
 pub struct BackupAhead {
     /// Log that was compared.

@@ -294,7 +294,9 @@ impl ClockGuard {
     pub(super) fn judged(&self, now: Reading, checked: &Result<(), ClockDoubted>) -> Judged {
         let trust = match checked {
             Ok(()) if self.vouched => ClockTrust::Proven,
-            Ok(()) | Err(ClockDoubted::Jumped { .. } | ClockDoubted::Outvoted { .. }) => ClockTrust::Unproven,
+            Ok(()) | Err(ClockDoubted::Jumped { .. } | ClockDoubted::Outvoted { .. }) => {
+                ClockTrust::Unproven
+            }
             Err(ClockDoubted::Contradicted { .. }) => ClockTrust::Doubted,
         };
         Judged {

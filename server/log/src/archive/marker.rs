@@ -19,6 +19,11 @@ pub fn was_used(disk: &dyn Disk, log: &Path) -> bool {
     disk.open(&log.join(WRITTEN), OpenMode::Read).is_ok()
 }
 
+/// Returns the name of a region's marker.
+pub fn marker_of(region: &RegionName) -> String {
+    format!("{region}/marker")
+}
+
 /// Writer of one log's marker.
 pub(crate) struct Marker {
     disk: Arc<dyn Disk>,
@@ -32,17 +37,13 @@ impl Marker {
         Self { disk, log: log.to_owned(), is_written }
     }
 
-    pub fn name(region: &RegionName) -> String {
-        format!("{region}/marker")
-    }
-
     pub fn is_written(&self) -> bool {
         self.is_written.load(Ordering::Relaxed)
     }
 
     /// Returns the name of the marker. A log writes it only once, so an empty mount point does not get one later.
     pub fn write_once(&self, store: &dyn Archive, region: &RegionName) -> io::Result<String> {
-        let name = Self::name(region);
+        let name = marker_of(region);
         let written = self.log.join(WRITTEN);
         match self.disk.open(&written, OpenMode::Read) {
             Ok(_) => {}

@@ -9,6 +9,7 @@
 //! Source: docs/adr/0051-parts-in-the-archive.md.
 
 pub(crate) mod cache;
+mod claim;
 pub(crate) mod marker;
 mod memory;
 pub(crate) mod object;
@@ -24,7 +25,8 @@ use std::sync::Arc;
 use std::thread;
 
 use bytes::Bytes;
-pub use marker::was_used;
+pub use claim::{Claim, Claimed};
+pub use marker::{marker_of, was_used};
 pub use memory::MemoryArchive;
 pub use part::ManifestId;
 

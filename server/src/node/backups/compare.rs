@@ -81,15 +81,22 @@ impl Comparison<'_> {
             self.shard.state().backup().first_needed =
                 if continued.is_ok() { newest.manifest.first_needed() } else { u64::MAX };
         }
+        let was_continued = self.shard.state().backup().was_continued;
         match continued {
-            Ok(()) | Err(Error::Outdated | Error::Foreign { .. }) => {}
-            Err(Error::Diverged { .. }) => {
-                if let Some(life) = newest.place.life_in(&newest.manifest).await?
-                    && (life == own.incarnation || !self.may_replace(&newest, &own).await?)
+            Ok(()) => self.shard.state().backup().was_continued = true,
+            Err(Error::Outdated | Error::Foreign { .. }) => {}
+            Err(Error::Diverged { .. }) => match newest.place.life_in(&newest.manifest).await? {
+                // The disks are not rolled back while the process runs.
+                Some(life) if life == own.incarnation && was_continued => {
+                    self.shard.state().backup().has_second_writer = true;
+                }
+                Some(life)
+                    if life == own.incarnation || !self.may_replace(&newest, &own).await? =>
                 {
                     return self.stop_writing(&newest, own, life).await;
                 }
-            }
+                _ => {}
+            },
             Err(error) => return Err(error.into()),
         }
         self.shard.set_backup_check(BackupCheck::Passed);

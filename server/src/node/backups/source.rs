@@ -8,6 +8,7 @@ use anabranch_core::atlas::members::{Change, Decided};
 use anabranch_core::{Incarnation, Region};
 use anabranch_gossip::LiveTls;
 use anabranch_log::Record;
+use anabranch_log::archive::Claim;
 use anabranch_proto::internal::BeginRequest;
 use anabranch_proto::internal::backup_client::BackupClient;
 use anyhow::{Context, Result, anyhow, ensure};
@@ -30,6 +31,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 pub(super) struct Sources {
     pub owner: Owner,
     pub shards: Vec<Shard>,
+    claim: Claim,
     net: Arc<dyn Net>,
     storage: Arc<dyn Storage>,
     tls: LiveTls,
@@ -52,6 +54,7 @@ impl Sources {
         Self {
             owner: Owner { cluster: config.cluster.clone(), region: config.region.clone() },
             shards: node.shards().values().cloned().collect(),
+            claim: config.claim.clone(),
             net: Arc::clone(&environment.net),
             storage: Arc::clone(&environment.storage),
             tls: node.inner.tls.clone(),
@@ -94,10 +97,16 @@ impl Sources {
         Ok(is_chosen)
     }
 
-    /// Names this installation as the writer of a place, if that has the writer `before`.
+    /// Names these nodes in the claim of a place. Names this installation as its writer, if it has the writer `before`.
+    /// Fails if other nodes have claimed it.
     pub async fn claim(&self, address: &str, before: Option<Writer>) -> Result<()> {
         // The folder of the address itself is never created: it may be an absent share.
         let place = self.storage.backups(address)?.create_child(self.owner.region.as_str())?;
+        let life = self.life()?;
+        let not_ours = || format!("nothing is written to {address}/{}", self.owner.region);
+        if place.check_claim(life, &self.claim).await.with_context(not_ours)? {
+            place.set_claim(life, &self.claim).await?;
+        }
         if place.writer().await? == before {
             place.set_writer(self.installation()).await?;
         }
@@ -167,6 +176,11 @@ impl Sources {
                 "their file is gone; is it mounted? To begin a new one, restart the nodes"
             );
             let is_chosen = self.check_writer(to).await?;
+            ensure!(
+                is_chosen || place.is_open_to(self.life()?, &self.claim).await?,
+                "it has the keys of another installation. If this one replaces it, run `anabranch backup take-over`; \
+                 otherwise it needs a place of its own"
+            );
             self.claim(to, is_chosen.then_some(Writer::Chosen(self.life()?))).await?;
             let format = self.shards[0].state().region(Region::format);
             Ok(SavedObject { place, name: FILE.into() }.save(keys, format, &mut saved).await?)

@@ -18,9 +18,11 @@ impl Operator {
         let Self { struck, .. } = *self;
         let client = self.client(struck);
         let rule = Rule::new(None, Some(DAY.as_millis() as u64))?;
-        let keep = async || Ok(client.set_retention(Scope::Category("sensor".into()), rule).await?);
+        let keep =
+            async || Ok(client.set_retention(Scope::Category("sensor".into()), rule).await?);
         self.persist("set a policy", keep).await?;
-        self.persist("measure", async || Ok(client.append(SENSOR, event("Measured")).await?)).await?;
+        self.persist("measure", async || Ok(client.append(SENSOR, event("Measured")).await?))
+            .await?;
         let schedule = async || {
             let producer = client.producer_with(ProducerId([9; 16]), 1, 1);
             Ok(producer.append(ALARM, event("Rung").schedule_after("tomorrow", DAY)).await?)
@@ -58,7 +60,9 @@ impl Operator {
         self.act(struck, [Heal]).await;
 
         let client = self.client(struck);
-        let read = async |stream| self.persist("read", async || Ok(client.read_stream(stream).collect().await?)).await;
+        let read = async |stream| {
+            self.persist("read", async || Ok(client.read_stream(stream).collect().await?)).await
+        };
         let measured = read(SENSOR).await?;
         ensure!(measured.first().is_some_and(|it| it.revision == 0), "an event was deleted early");
         ensure!(read(ALARM).await?.is_empty(), "tomorrow's timer has fired");

@@ -36,11 +36,19 @@ pub enum Disaster {
     MajorityLost,
     /// The clocks of one node, or of a whole region, leap ahead by days.
     ClockLeap,
+    /// A copy of a region's disks runs beside it.
+    DisksCopied,
 }
 
 impl Disaster {
-    pub const ALL: [Self; 5] =
-        [Self::RegionLost, Self::Fork, Self::EverythingLost, Self::MajorityLost, Self::ClockLeap];
+    pub const ALL: [Self; 6] = [
+        Self::RegionLost,
+        Self::Fork,
+        Self::EverythingLost,
+        Self::MajorityLost,
+        Self::ClockLeap,
+        Self::DisksCopied,
+    ];
 }
 
 impl Operator {
@@ -52,6 +60,7 @@ impl Operator {
             Disaster::EverythingLost => self.lose_everything().await,
             Disaster::MajorityLost => self.lose_majority().await,
             Disaster::ClockLeap => self.let_clocks_leap().await,
+            Disaster::DisksCopied => self.run_a_copy().await,
         }
     }
 
@@ -154,7 +163,7 @@ impl Operator {
         Ok(kept)
     }
 
-    async fn lose_everything(&self) -> Result<usize> {
+    pub(super) async fn lose_everything(&self) -> Result<usize> {
         let struck = self.struck;
         let seat = &self.nodes[0].0;
         // Otherwise the backups stop.

@@ -2,12 +2,13 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use anabranch_log::disk::MemoryDisk;
 use anabranch_server::config::Config;
 
-use crate::cluster::{Cluster, NodeAt, region_name};
+use crate::cluster::{Cluster, NodeAt, SimSites, region_name};
 
 /// One action on all nodes of a region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +34,9 @@ pub enum Action {
     Copy,
     /// Puts these copies back.
     RollBack,
+    /// Starts a copy of the only node elsewhere.
+    StartStaging,
+    StopStaging,
 }
 
 /// Actions that wait for the next step. Clones share them.
@@ -44,6 +48,7 @@ struct State {
     due: Vec<(usize, Action)>,
     stopped: BTreeSet<NodeAt>,
     copies: BTreeMap<NodeAt, MemoryDisk>,
+    staging: Option<(IpAddr, SimSites)>,
     /// Second of the run in which exited processes were last started.
     tended: u64,
 }
@@ -51,6 +56,11 @@ struct State {
 impl Hands {
     pub fn act(&self, region: usize, actions: impl IntoIterator<Item = Action>) {
         self.0.borrow_mut().due.extend(actions.into_iter().map(|action| (region, action)));
+    }
+
+    /// Returns the sites for clients of the staging system, while that runs.
+    pub fn staging(&self) -> Option<SimSites> {
+        self.0.borrow().staging.as_ref().map(|(_, sites)| sites.clone())
     }
 
     /// Carries the actions out.
@@ -101,6 +111,12 @@ impl State {
                 let copy = storage.disk.fork(0);
                 copy.crash();
                 self.copies.insert(at, copy);
+            }
+            Action::StartStaging => {
+                self.staging = Some(cluster.start_copy(at.0).expect("only its addresses differ"));
+            }
+            Action::StopStaging => {
+                self.staging.take().into_iter().for_each(|(ip, _)| cluster.stop_copy(ip));
             }
             Action::RollBack => {
                 storage.archive.undelete(&format!("{}/", region_name(at.0)));

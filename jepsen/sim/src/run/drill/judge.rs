@@ -39,6 +39,7 @@ pub struct Told {
     pub revoked_after_restore: Option<Vec<&'static str>>,
     pub stale_token_works: Option<bool>,
     pub interruptions: u64,
+    pub has_copy_written: bool,
 }
 
 /// Lets the application go on in `region`, and checks what it then holds.
@@ -58,7 +59,8 @@ pub async fn check(operator: &Operator, region: usize, verdict: &mut Verdict) ->
     let before = operator.persist("count the months", months).await?;
     let goes_on = async || {
         sleep(Duration::from_secs(3)).await;
-        ensure!(months().await? > before + 2, "the rent is no longer billed");
+        let holds = client.status().await?.timer_holds;
+        ensure!(months().await? > before + 2, "the rent is no longer billed; holds: {holds:?}");
         Ok(())
     };
     operator.persist("wait for the next months", goes_on).await?;
@@ -96,6 +98,7 @@ pub async fn check(operator: &Operator, region: usize, verdict: &mut Verdict) ->
         |is: fn(&Outcome) -> bool| told.listed.iter().filter(|one| is(&one.outcome)).count() as u64;
     verdict.reach("a lost event was appended again", count(|it| *it == Outcome::Appended));
     verdict.reach("a lost event was left out", count(|it| matches!(it, Outcome::LeftOut(_))));
+    verdict.reach("a copy of a region accepted appends", told.has_copy_written.into());
     verdict.reach("a repair was interrupted", told.interruptions);
     Ok(())
 }

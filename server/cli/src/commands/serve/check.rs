@@ -5,17 +5,17 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use anabranch_backup::{Place, Write};
+use anabranch_backup::{Error, Place, Write};
 use anabranch_gossip::TlsIdentity;
 use anabranch_gossip::dev_ca::names_host;
-use anabranch_log::archive::was_used;
+use anabranch_log::archive::{marker_of, was_used};
 use anabranch_server::config::{Config, ConfigError, ValidConfig};
 use anabranch_server::env::{OsSeeds, RealStorage, Seeds, Storage, raise_open_files};
 use anabranch_server::identity::{DataFolder, FolderError};
 use anabranch_server::keys::at_rest::{AtRest, AtRestError};
 use anabranch_server::keys::{KeyError, Keys, MasterSource};
 use anabranch_server::node::Certificates;
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
 
 use crate::commands::certs::host;
@@ -88,14 +88,34 @@ pub async fn data(config: &Config, valid: &ValidConfig) -> anyhow::Result<Vec<St
             checked => checked.context("see docs/secure/encryption-at-rest.md")?,
         }
     }
-    let has_archived = |shard| was_used(&*disk, Path::new(&format!("shard-{shard}/log")));
-    if config.archive.is_none() && (0..valid.shards()).any(has_archived) {
+    if config.archive.is_none() && has_used_archive(config, valid) {
         warnings.push(
             "archive.to is not set, but this node has used an archive; it does not start if segments have moved there"
                 .to_owned(),
         );
     }
     Ok(warnings)
+}
+
+fn has_used_archive(config: &Config, valid: &ValidConfig) -> bool {
+    let disk = RealStorage.disk(&config.data_dir);
+    (0..valid.shards()).any(|shard| was_used(&*disk, Path::new(&format!("shard-{shard}/log"))))
+}
+
+/// Fails if the node would start, and could not read its old events. A store that does not answer may only be down.
+pub async fn archive(config: &Config, valid: &ValidConfig) -> anyhow::Result<()> {
+    let Some(archive) = config.archive.as_ref().filter(|_| has_used_archive(config, valid)) else {
+        return Ok(());
+    };
+    let marker = marker_of(valid.region());
+    let wrong =
+        || format!("archive.to = {}: this node could not read its archived events", archive.to);
+    match Place::has_briefly(&archive.to, &marker).await {
+        Ok(false) => Err(anyhow!("it lacks {marker}; is the address right, and is it mounted?")),
+        Err(error @ (Error::Denied(_) | Error::Folder(..))) => Err(error.into()),
+        Ok(true) | Err(_) => Ok(()),
+    }
+    .with_context(wrong)
 }
 
 /// Returns the warnings of every start. First raises the limit on open files as far as the system allows.

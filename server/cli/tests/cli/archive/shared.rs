@@ -7,10 +7,10 @@ use anabranch_client::event;
 use anabranch_server::config::{Config, Size, Span};
 
 use super::holds;
-use crate::backup::{begins_with, destroy, edit_config, roll_back, save_disk};
+use crate::backup::{begins_with, copy_of, destroy, edit_config, roll_back, save_disk};
 use crate::groups::client;
-use crate::lifecycle::{at, try_at};
-use crate::region::{Region, eventually, one_region};
+use crate::lifecycle::{at, refused, try_at};
+use crate::region::{Region, eventually, one_region, two_regions};
 
 /// Gives a node small segments, and an archive that takes them at once. Returns that archive.
 fn tier(node: &Region, dir: &Path, edit: impl FnOnce(&mut Config)) -> PathBuf {
@@ -361,4 +361,96 @@ async fn shards_are_archived_replaced_backed_up_and_restored() {
     for node in &nodes {
         eventually("all is back", || has_snapshots(node) && counts(node).is_ok_and(|it| it >= 240));
     }
+}
+
+/// Returns a stopped region whose oldest events are only in its archive.
+async fn archived(edit: impl FnOnce(&mut Config)) -> (tempfile::TempDir, Region, PathBuf) {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), edit);
+    eu.start();
+    fill(&eu, &["first", "second", "third"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eu.stop();
+    (dir, eu, archive)
+}
+
+#[tokio::test]
+async fn a_copy_of_the_disks_removes_no_object_until_it_takes_over() {
+    let (dir, eu, archive) = archived(|it| it.log.purge_after = Span::millis(3_600_000)).await;
+    let (_own, mut copy) = copy_of(&eu);
+    tier(&copy, dir.path(), |_| ());
+    let before = files_in(&archive);
+    copy.start();
+    at(&copy, "delete first-1");
+    fill(&copy, &["other", "newer", "newest"]).await;
+    eventually("it says why", || at(&copy, "status").contains("is a copy of their disks"));
+    assert_eq!(files_in(&archive), before);
+
+    at(&copy, "backup take-over");
+    eventually("it purges", || !holds(&archive, "first!"));
+}
+
+#[tokio::test]
+async fn the_check_fails_for_an_address_that_lacks_the_archive() {
+    let (_dir, eu, archive) = archived(|_| ()).await;
+    at(&eu, "serve --check");
+    let typo = archive.with_file_name("archvie");
+    edit_config(&eu, |text| text.replace("/archive", "/archvie"));
+    refused(&eu, "serve --check", "failed to open the directory");
+    std::fs::create_dir(typo).unwrap();
+    refused(&eu, "serve --check", "it lacks eu/marker");
+}
+
+#[tokio::test]
+async fn a_node_scrubs_the_archive_once_it_leads() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes: [Region; 3] = Region::nodes(dir.path());
+    // A purge would read the parts too.
+    let no_purge = |it: &mut Config| it.log.purge_after = Span::millis(3_600_000);
+    let [archive, ..] = nodes.each_ref().map(|node| tier(node, dir.path(), no_purge));
+    nodes.iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
+    fill(&nodes[0], &["first", "second", "third"]).await;
+    for node in &nodes {
+        eventually("the old events have moved", || has_moved(node, "first!"));
+    }
+    // Each node makes its first pass by then.
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    let part = files_in(&archive).into_iter().find(|file| holds(file, "first!")).unwrap();
+    let mut bytes = std::fs::read(&part).unwrap();
+    bytes[100] ^= 1;
+    std::fs::write(part, bytes).unwrap();
+    let status: serde_json::Value = serde_json::from_str(&at(&nodes[0], "members --json")).unwrap();
+    let leader = status["leader"].as_u64().unwrap() as usize - 1;
+    nodes[leader].kill();
+    eventually("the next leader finds the damage", || {
+        nodes.iter().any(|node| try_at(node, "status").is_ok_and(|it| it.contains("it is damaged")))
+    });
+}
+
+#[tokio::test]
+async fn a_copy_that_hears_another_region_writes_nothing_to_the_archive() {
+    let (dir, [mut eu, _us]) = two_regions();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    eu.start();
+    fill(&eu, &["first", "second", "third"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eu.stop();
+    let (_own, mut copy) = copy_of(&eu);
+    let addresses = Config::read(copy.config().as_ref()).unwrap().nodes;
+    let mut config = Config::read(eu.config().as_ref()).unwrap();
+    (config.nodes, config.data_dir) = (addresses, copy.data());
+    edit_config(&copy, |_| config.to_toml());
+    eu.start();
+    at(&eu, "append cart-1 Later --regions 2");
+    eu.stop();
+
+    let before = files_in(&archive);
+    copy.spawn(crate::anabranch::<&str>([]));
+    eventually("it says why", || {
+        let status = try_at(&copy, "status").unwrap_or_default();
+        status.contains("learner") && status.contains("is a copy of their disks")
+    });
+    assert_eq!(files_in(&archive), before);
 }

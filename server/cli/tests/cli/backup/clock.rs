@@ -81,6 +81,7 @@ async fn a_time_is_restored_although_a_wrong_clock_was_trusted_after_a_restart()
         eu.stop();
         eu.set_clock(0);
         eu.spawn(anabranch::<&str>([]));
+        eventually("it is confirmed", || try_at(&eu, "confirm-clock").is_ok());
         let time = time_between_two_appends(&mut eu, &place).await;
         assert_eq!(events_until(&mut eu, &time), 2, "{ahead_ms}");
     }

@@ -213,7 +213,9 @@ mod tests {
     fn round(nodes: &mut [Witnesses], seconds: u64, ahead_ms: &[i64]) -> Vec<bool> {
         let now = |nth: usize| at(seconds, ahead_ms[nth]);
         for _ in 0..2 {
-            for (from, to) in (0..ahead_ms.len()).flat_map(|a| (0..ahead_ms.len()).map(move |b| (a, b))) {
+            for (from, to) in
+                (0..ahead_ms.len()).flat_map(|a| (0..ahead_ms.len()).map(move |b| (a, b)))
+            {
                 if from != to {
                     let told = nodes[from].tell(now(from));
                     nodes[to].hear(from as u64, Some(told), now(to).monotonic);
@@ -270,7 +272,10 @@ mod tests {
         let mut lone = node(None, 0, &[]);
         assert_eq!(lone.check(at(1, 50_000)), Verdict::Trusted);
         let leapt = Verdict::Leapt(at(2, 2 * DAY).unix_ms);
-        assert_eq!([2, 900].map(|seconds| lone.check(at(seconds, 2 * DAY))), [leapt.clone(), leapt.clone()]);
+        assert_eq!(
+            [2, 900].map(|seconds| lone.check(at(seconds, 2 * DAY))),
+            [leapt.clone(), leapt.clone()]
+        );
         let mut restarted = node(Some(lone.past()), 2 * DAY + 1_000_000, &[]);
         assert_eq!(restarted.check(at(0, 2 * DAY + 1_000_000)), leapt);
         assert_eq!(restarted.check(at(1, 1_000_000)), Verdict::Trusted);

@@ -24,10 +24,9 @@ use bytes::Bytes;
 
 use super::manifest::Part;
 use super::{Store, StoreError};
-use crate::archive::ManifestId;
 use crate::archive::cache::Cached;
-use crate::archive::marker::Marker;
 use crate::archive::part::PartObject;
+use crate::archive::{Claim, Claimed, ManifestId, marker_of};
 
 pub use copy::commands_in_copy;
 pub use first::FirstParts;
@@ -74,6 +73,9 @@ pub enum ArchiveError {
         /// Name of the object.
         object: String,
     },
+    /// Other nodes write there for this incarnation.
+    #[error(transparent)]
+    Claimed(#[from] Claimed),
     /// Older releases cannot read parts.
     #[error("the upgrade is not finalized; run `anabranch upgrade finalize`")]
     Unfinalized,
@@ -168,7 +170,7 @@ impl Archiver {
     /// # Errors
     /// [`ArchiveError::Unreachable`].
     pub fn would_begin(&self, life: &Origin) -> Result<bool, ArchiveError> {
-        Ok(!self.store.has_archive() && !self.archive.store.has(&Marker::name(&life.region))?)
+        Ok(!self.store.has_archive() && !self.archive.store.has(&marker_of(&life.region))?)
     }
 
     /// Checks that the place is the archive that this log has used. An empty mount point would take any upload.
@@ -188,6 +190,26 @@ impl Archiver {
         }
         // An archive of an earlier release has no marker, and new nodes look for it.
         marker.write_once(&**store, &life.region)?;
+        Ok(())
+    }
+
+    /// Checks that these nodes are the ones that write for `life`, and notes them. A leader calls it before it changes anything.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Claimed`], [`ArchiveError::Unreachable`].
+    pub fn claim(&self, life: &Origin, own: &Claim) -> Result<(), ArchiveError> {
+        let store = &self.archive.store;
+        let name = |life: &Origin| format!("{}/{}", life.region, Claim::file(life.incarnation));
+        // A copy that hears other regions takes itself for rolled back, and begins a new incarnation without an operator.
+        if let Some(ManifestId { life: earlier, .. }) = self.store.manifest_id()
+            && earlier != *life
+            && !life.incarnation.is_of_restorer()
+        {
+            own.check(store.get(&name(&earlier))?.as_deref())?;
+        }
+        if own.check(store.get(&name(life))?.as_deref())? {
+            store.replace(&name(life), own.encode())?;
+        }
         Ok(())
     }
 

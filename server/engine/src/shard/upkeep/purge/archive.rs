@@ -119,7 +119,12 @@ impl Purging {
         }
         let found = self.look(archive, &life).await?;
         let standing = self.follow(archive, found.newest.as_ref()).await?;
-        if !self.raft.leadership().borrow().ready || !self.confirm(archive, &life, &found).await? {
+        if !self.raft.leadership().borrow().ready {
+            return Ok(false);
+        }
+        let (own, claim) = (life.clone(), self.raft.identity().claim().clone());
+        self.ask(archive, move |archiver| archiver.claim(&own, &claim)).await?;
+        if !self.confirm(archive, &life, &found).await? {
             return Ok(false);
         }
         // A failure here must not keep the disk from being freed.
