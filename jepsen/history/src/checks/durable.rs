@@ -77,13 +77,22 @@ pub fn check(case: &Case<'_>) -> Verdict {
     verdict
 }
 
-/// Checks that an event which a client was told is lost is in no region that is left.
+/// Checks that an event which a client was told is lost is in no region that is left. After a rollback, another event
+/// may have its number.
 fn check_reported_losses(verdict: &mut Verdict, case: &Case<'_>) {
     for note in &case.evidence.history.notes {
         let Note::Refused { by: Refusal::WriteLost { first }, .. } = note else { continue };
         verdict.reach("appends refused because their session held a lost event", 1);
+        // Stamps rise with the numbers. So an earlier stamp at this number or a later one proves a rollback.
+        let has_its_number = |seen: &Seen| {
+            let mut acks = case.acknowledged().map(|(.., ack)| ack);
+            acks.any(|ack| {
+                ack.stamp < seen.stamp
+                    && ack.dots().any(|dot| dot.origin == first.origin && dot.seq >= first.seq)
+            })
+        };
         for log in case.last_logs() {
-            verdict.check(log.seen(first).is_none(), || {
+            verdict.check(log.seen(first).is_none_or(has_its_number), || {
                 Broken::new(format!(
                     "a client was told that {first} is lost, but {} has it",
                     log.name

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_client::{Dot, TimerState};
 use anabranch_core::event::category;
+use anabranch_core::timer;
 
 use super::deletion::Stored;
 use super::{Broken, Verdict};
@@ -25,6 +26,10 @@ pub const RANG: &str = "Rang";
 /// Type of the event that goes with a cancellation.
 pub const STOPPED: &str = "Stopped";
 
+/// Lead from which a stamp does not show the time, and the largest error of a clock that is still trusted.
+const FAR_MS: u64 = 50_000;
+const SKEW_MS: u64 = 2_000;
+
 /// Experiences of the clients with timers.
 #[derive(Debug, Default)]
 pub struct Alarms {
@@ -32,10 +37,27 @@ pub struct Alarms {
     pub busy: BTreeSet<String>,
     /// Refused cancellations: the payload, the event that went with the scheduling, and the state that was told.
     pub told: Vec<(String, Dot, TimerState)>,
+    /// True time at which each payload was sent, in Unix milliseconds.
+    pub sent_ms: BTreeMap<String, u64>,
     /// True if a region was lost and never removed. It may keep a home, or may have to confirm one.
     pub has_lost_home: bool,
     /// Errors that nothing explains.
     pub errors: Vec<String>,
+}
+
+/// Returns true if a timer has its whole delay from the time at which it was sent, although its stamp is far in the future.
+/// Such stamps only count up, so they do not tell when it fired.
+fn is_due_by_true_time(log: &[Stored], set: &Stored, sent_ms: Option<&u64>, delay_ms: u64) -> bool {
+    let record = log
+        .iter()
+        .find(|one| one.dot.origin == set.dot.origin && one.dot.seq == set.dot.seq.next());
+    let due_ms = record.and_then(|record| {
+        let metadata = record.event.metadata();
+        timer::due_ms(metadata.iter().map(|(key, value)| (&**key, &**value)), record.stamp)
+    });
+    sent_ms.zip(due_ms).is_some_and(|(sent_ms, due_ms)| {
+        set.stamp.unix_ms() > sent_ms + FAR_MS && due_ms + SKEW_MS >= sent_ms + delay_ms
+    })
 }
 
 /// Follows each timer through a log that was never purged.
@@ -60,7 +82,10 @@ pub fn check(expectations: &Expectations, log: &[Stored], alarms: &Alarms) -> Ve
                     "a timer that another region has fired",
                     (set.dot.origin != end.dot.origin).into(),
                 );
-                delay_ms.is_some_and(|delay| end.stamp.unix_ms() >= set.stamp.unix_ms() + delay)
+                delay_ms.is_some_and(|delay| {
+                    end.stamp.unix_ms() >= set.stamp.unix_ms() + delay
+                        || is_due_by_true_time(log, set, alarms.sent_ms.get(&*payload), delay)
+                })
             }
             [set, end] => *set.event.kind == *SET && *end.event.kind == *STOPPED,
             _ => false,

@@ -25,6 +25,7 @@ use std::time::Duration;
 use anabranch_history::Ledger;
 use anabranch_history::checks::Verdict;
 use anabranch_history::evidence::{Evidence, Recovery};
+use anabranch_server::shard::DOUBTS_ITS_LOG_FOR;
 use anabranch_workload::Sites;
 use anyhow::bail;
 use tokio::sync::watch;
@@ -459,8 +460,12 @@ impl Run {
     /// Waits until the store writes no more by itself. Returns the time that this took.
     fn await_quiet(&mut self) -> anyhow::Result<Duration> {
         let began = self.cluster.elapsed();
-        let mut last = (began, 0);
-        while self.cluster.elapsed() < (last.0 + QUIET).min(began + READING) {
+        if self.cluster.shape().deletes {
+            self.wait_for(DOUBTS_ITS_LOG_FOR, |run| !observe::awaits_a_region(&run.cluster))?;
+        }
+        let awaited = self.cluster.elapsed();
+        let mut last = (awaited, 0);
+        while self.cluster.elapsed() < (last.0 + QUIET).min(awaited + READING) {
             self.step()?;
             let events = observe::events(&self.cluster);
             if events != last.1 {

@@ -63,6 +63,15 @@ pub fn knows_only_itself(cluster: &Cluster, at: NodeAt) -> bool {
     of_each(cluster, is_alone).get(&at.to_string()) == Some(&true)
 }
 
+/// Returns true if a leader enforces no retention yet, because a region has not answered since its start.
+pub fn awaits_a_region(cluster: &Cluster) -> bool {
+    let awaits = |node: &Node| {
+        let mut led = node.shards().values().filter(|it| it.raft().leadership().borrow().ready);
+        led.any(|shard| !shard.awaited_since_start().is_empty())
+    };
+    cluster.seats().any(|seat| seat.with(awaits) == Some(true))
+}
+
 /// Returns the events that each running region holds, in all its shards.
 pub fn frontiers(cluster: &Cluster) -> BTreeMap<usize, Context> {
     let mut frontiers: BTreeMap<usize, Context> = BTreeMap::new();

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::hosts::{Shared, Stage};
 use super::workloads::{Program, Setup};
 use crate::cluster::region_name;
-use crate::world::seeds;
+use crate::world::{EPOCH_MS, seeds};
 
 /// Average pause between the operations of a client.
 const PAUSE: Duration = Duration::from_millis(400);
@@ -151,6 +151,8 @@ impl Alarm {
                 shared.lock().reports.alarms.errors.push(format!("{}: {error}", self.id));
             }
         };
+        let now_ms = EPOCH_MS + turmoil::sim_elapsed().unwrap_or_default().as_millis() as u64;
+        shared.lock().reports.alarms.sent_ms.insert(payload.clone(), now_ms);
         let rings = new(RANG).schedule_after(&self.id, Duration::from_millis(self.delay_ms));
         let set = match client.append(&self.stream, [new(SET), rings]).timeout(5 * PAUSE).await {
             Ok(appended) => appended.first,

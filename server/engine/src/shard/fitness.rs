@@ -259,8 +259,10 @@ impl Watch {
     }
 
     /// Returns true if the delays of timers must count from the time, because a right clock is far behind the next stamp.
+    ///
+    /// If it is only a little behind, the stamp may be the right time, and a timer would fire early.
     pub(super) fn is_behind_stamps(&self, unix_ms: u64, stamp_ms: u64) -> bool {
-        stamp_ms > unix_ms + ms(self.drift_max) && self.inlet.time.verdict() == Verdict::Trusted
+        stamp_ms > unix_ms + ms(LEAP) && self.inlet.time.verdict() == Verdict::Trusted
     }
 
     /// Returns the age in stamps of a request that was first sent `ago`; see [`Pace::age`].
