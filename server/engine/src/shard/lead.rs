@@ -473,7 +473,6 @@ impl Reign {
             let refusal = fitness.refusal().unwrap_or_else(|| AppendError::not_leader(None));
             return refuse_all(jobs, &refusal);
         }
-        let unix_ms = lead.watch.stamping_ms(time_ms, self.sequencer.last_stamp());
         let (mut submissions, replies): (Vec<_>, Vec<_>) =
             jobs.into_iter().map(Job::take_up).unzip();
         if submissions.iter().any(|(submission, _)| changes_class(submission)) {
@@ -481,7 +480,9 @@ impl Reign {
         }
         let floor = lead.state.siblings().newest();
         self.sequencer.set_floor(floor);
-        let now_ms = unix_ms.max(floor.max(self.sequencer.last_stamp()).unix_ms());
+        let last = floor.max(self.sequencer.last_stamp());
+        let unix_ms = lead.watch.stamping_ms(time_ms, last);
+        let now_ms = unix_ms.max(last.unix_ms());
         let is_behind = lead.watch.is_behind_stamps(time_ms, now_ms);
         for (Submission { first_sent, request, .. }, _) in &mut submissions {
             if is_behind {
