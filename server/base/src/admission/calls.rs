@@ -26,7 +26,7 @@ const KURRENTDB: [(&str, &str); 14] = [
 ];
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 57] = [
+const METHODS: [(&str, &str); 58] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -79,6 +79,7 @@ const METHODS: [(&str, &str); 57] = [
     ("Cluster", "ChangeMembership"),
     ("Cluster", "ChangeRegion"),
     ("Cluster", "Upgrade"),
+    ("Cluster", "ConfirmClock"),
     // Only Kafka's clients call these.
     ("Events", "Fetch"),
     ("Kafka", "Metadata"),

@@ -78,6 +78,9 @@ impl Raft for Endless {
     async fn may_restart(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("only appends and votes"))
     }
+    async fn time(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
+        Err(Status::unimplemented("only appends and votes"))
+    }
     async fn transfer_leader(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("only appends and votes"))
     }

@@ -68,7 +68,7 @@ impl Case {
 
     /// Returns how far the node trusts its clock now.
     fn trust(&self) -> ClockTrust {
-        self.inlet.clock_trust(read(&*self.clock))
+        self.inlet.clock_trust(Reading::of(&*self.clock))
     }
 
     fn fitness(&mut self) -> Fitness {

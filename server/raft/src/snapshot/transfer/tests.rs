@@ -56,6 +56,9 @@ impl Raft for Giver {
     async fn may_restart(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("only snapshots"))
     }
+    async fn time(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
+        Err(Status::unimplemented("only snapshots"))
+    }
     async fn transfer_leader(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("only snapshots"))
     }
