@@ -28,6 +28,11 @@ pub async fn hold(client: &Client, name: &str) -> Result<()> {
 
 /// Ends the hold with this name, if there is one.
 pub async fn release(client: &Client, name: &str) -> Result<()> {
+    // A restored node is ready only once it has written its own hold, which must not come after this release.
+    let deadline = Instant::now() + SHOWN_WITHIN;
+    while !client.status().await?.not_ready.is_empty() && Instant::now() < deadline {
+        sleep(SHOWN_WITHIN / 200).await;
+    }
     if status(client).await?.timer_holds.iter().any(|held| held == name) {
         append(client, holds::release(name).into()).await.context("release the timers")?;
     }

@@ -84,6 +84,7 @@ fn forbidden(channel: &Channel, ticket: &[u8]) -> Vec<Asked> {
         Cluster.change_membership ChangeMembershipRequest {};
         Cluster.change_region ChangeRegionRequest {};
         Cluster.upgrade UpgradeRequest {};
+        Cluster.confirm_clock ConfirmClockRequest {};
         Conflicts.subscribe SubscribeConflictsRequest { category: "wages" };
         Conflicts.set_policy SetPolicyRequest { category: "wages" };
         Conflicts.resolve ResolveRequest { stream: "wages-1" };
