@@ -39,6 +39,9 @@ export function sessionMiddleware(client: Client, options: CookieOptions = {}): 
         const fresh = new Map(tokens.flatMap(cookiesOf));
         const lines = [...cookies.keys()].filter((name) => !fresh.has(name)).map((name) => `${name}=; Max-Age=0`);
         for (const [name, value] of fresh) lines.push(`${name}=${value}; Max-Age=${maxAge}`);
+        // Headers in the arguments would replace ours.
+        const headers = args.at(-1);
+        if (typeof headers === "object" && headers !== null) args[args.length - 1] = withoutCookies(headers, this);
         this.appendHeader("Set-Cookie", lines.map((line) => line + attributes));
       }
       return Reflect.apply(writeHead, this, args);
@@ -46,6 +49,17 @@ export function sessionMiddleware(client: Client, options: CookieOptions = {}): 
     response.locals.anabranch = own;
     next();
   };
+}
+
+/** Returns the headers of a call of `writeHead` in their own form. Its cookies are set on the response instead. */
+function withoutCookies(headers: object, response: ServerResponse): object {
+  const flat: unknown[] = Array.isArray(headers) ? headers : Object.entries(headers).flat();
+  const pairs = flat.flatMap((name, at) => (at % 2 === 0 ? [[String(name), flat[at + 1]] as const] : []));
+  const cookies = pairs.filter(([name]) => name.toLowerCase() === "set-cookie");
+  if (cookies.length === 0) return headers;
+  response.setHeader("Set-Cookie", cookies.flatMap(([, value]) => value).map(String));
+  const others = pairs.filter((pair) => !cookies.includes(pair));
+  return Array.isArray(headers) ? others.flat() : Object.fromEntries(others);
 }
 
 function nameOf(text: string): string {

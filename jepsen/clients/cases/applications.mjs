@@ -1,8 +1,10 @@
 // Does what applications.py does, with the TypeScript client.
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
-import { Behind, cancelTimer, Client, event, EventTypes, Projection, RetryAfter, schedule, StateCache } from "anabranch";
+import { Behind, cancelTimer, Client, event, EventTypes, Projection, RetryAfter, schedule, sessionMiddleware, StateCache } from "anabranch";
 import Sqlite from "better-sqlite3";
+import express from "express";
 import pg from "pg";
 import { z } from "zod";
 
@@ -30,6 +32,21 @@ async function checkTypedEvents() {
   assert.throws(() => types.decode(events[3]), /Sold at revision 3 of typed-1/);
   assert.throws(() => types.event("typed-1", "Sold", { ...data, price: 1 }), /price/);
   assert.throws(() => types.event("typed-1", "Other", {}), /one of Sold, Raw/);
+}
+
+async function checkOwnCookies() {
+  for (const headers of [{ "set-cookie": ["a=1", "b=2"], Location: "/" }, ["Set-Cookie", "a=1", "Location", "/", "Set-Cookie", "b=2"]]) {
+    const app = express().use(sessionMiddleware(client)).use(async (_, response) => {
+      await response.locals.anabranch.append(sold("cookie-1"));
+      response.writeHead(302, headers).end();
+    });
+    const server = app.listen(0, "127.0.0.1");
+    await once(server, "listening");
+    const answer = await fetch(`http://127.0.0.1:${server.address().port}`, { redirect: "manual" });
+    server.close().closeAllConnections();
+    assert.match(answer.headers.getSetCookie().join(" "), /^a=1 b=2 anabranch-/);
+    assert.equal(answer.headers.get("location"), "/");
+  }
 }
 
 async function checkCachedStates() {
@@ -159,6 +176,7 @@ async function checkTimers() {
 
 await checkTimers();
 await checkTypedEvents();
+await checkOwnCookies();
 await checkCachedStates();
 await checkStartsAndDelays();
 const open = () => new Sqlite("applications.db");
