@@ -42,18 +42,21 @@ fn refusal(status: &Status, bytes_max: usize) -> Option<Status> {
         // KurrentDB's clients get this code for bad settings, with the name of an exception.
         Code::Internal if status.metadata().is_empty() => Some(unreadable(status.message())),
         Code::OutOfRange => {
-            let found = found_bytes(status.message());
+            let found = number_after("found ", status.message());
+            // Services that take no events have a lower limit.
+            let bytes_max =
+                number_after("limit is: ", status.message()).unwrap_or(bytes_max as u64);
             let has = found.map_or_else(|| "too many".to_owned(), |found| found.to_string());
             let problem = format!("has {has} bytes, at most {bytes_max} are allowed");
-            Some(invalid(FIELD, &problem, bytes_max as u64, found.unwrap_or_default()))
+            Some(invalid(FIELD, &problem, bytes_max, found.unwrap_or_default()))
         }
         _ => None,
     }
 }
 
-/// Returns the number in tonic's `found 123 bytes`.
-fn found_bytes(message: &str) -> Option<u64> {
-    let (_, after) = message.split_once("found ")?;
+/// Returns a number in tonic's `found 123 bytes, the limit is: 100 bytes`.
+fn number_after(words: &str, message: &str) -> Option<u64> {
+    let (_, after) = message.split_once(words)?;
     after.split(' ').next()?.parse().ok()
 }
 
@@ -64,7 +67,7 @@ mod tests {
     #[test]
     fn only_what_tonic_says_of_a_request_is_said_anew() {
         let said =
-            |status: Status| refusal(&status, 100).map(|refusal| refusal.message().to_owned());
+            |status: Status| refusal(&status, 900).map(|refusal| refusal.message().to_owned());
         let long =
             "Error, decoded message length too large: found 123 bytes, the limit is: 100 bytes";
         let long = said(Status::out_of_range(long));
