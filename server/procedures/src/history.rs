@@ -303,9 +303,9 @@ impl HistoryWriter {
         Ok(Self { path: path.to_owned(), writer, draft })
     }
 
-    /// Returns a writer to standard output, without compression.
-    pub fn stdout() -> Self {
-        let stdout = BufWriter::new(Box::new(io::stdout()) as Box<dyn Write + Send>);
+    /// Returns a writer to the caller's standard output, without compression. It gets whole lines.
+    pub fn stdout(stdout: Box<dyn Write + Send>) -> Self {
+        let stdout = BufWriter::new(stdout);
         Self { path: "standard output".into(), writer: Sealing::Plain(stdout), draft: None }
     }
 

@@ -64,8 +64,11 @@ pub struct Args {
 pub async fn run(args: Args) -> Result<Exit> {
     let client = args.connect.client().await?;
     let to_stdout = args.file == Path::new("-");
-    let mut writer =
-        if to_stdout { HistoryWriter::stdout() } else { HistoryWriter::create(&args.file)? };
+    let mut writer = if to_stdout {
+        HistoryWriter::stdout(super::print::json_lines())
+    } else {
+        HistoryWriter::create(&args.file)?
+    };
     let Some(Exported { count, missing, withheld }) = export(&client, &args, &mut writer).await?
     else {
         return Ok(Exit::Done);

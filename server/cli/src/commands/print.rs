@@ -1,7 +1,7 @@
 //! Events as lines of text or JSON.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
 use anabranch_client::{Event, Place};
 use anabranch_core::json::compact;
@@ -47,6 +47,25 @@ pub fn harmless(json: &str) -> String {
     escape(json, |c| format!("\\u{:04x}", u32::from(c)))
 }
 
+/// Returns standard output, for whole lines of JSON. A terminal gets them [`harmless`].
+pub fn json_lines() -> Box<dyn Write + Send> {
+    let stdout = io::stdout();
+    if stdout.is_terminal() { Box::new(Harmless(stdout)) } else { Box::new(stdout) }
+}
+
+struct Harmless<W>(W);
+
+impl<W: Write> Write for Harmless<W> {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        let safe = Vec::from_iter(String::from_utf8_lossy(lines).split('\n').map(harmless));
+        self.0.write_all(safe.join("\n").as_bytes()).map(|()| lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 fn escape(text: &str, shown: impl Fn(char) -> String) -> String {
     let mut clean = String::with_capacity(text.len());
     for c in text.chars() {
@@ -60,6 +79,12 @@ fn escape(text: &str, shown: impl Fn(char) -> String) -> String {
 fn acts(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Shows a time after the year 9999 as its number. Its writer has probably not counted milliseconds.
+fn time(unix_ms: u64) -> String {
+    const YEAR_10000_MS: u64 = 253_402_300_800_000;
+    if unix_ms < YEAR_10000_MS { utc(unix_ms) } else { format!("$time={unix_ms}") }
 }
 
 fn as_text(event: &Event) -> String {
@@ -80,7 +105,7 @@ fn as_text(event: &Event) -> String {
     }
     let mut line = format!(
         "{place}  {}  {stream}@{revision}  {kind}  {data}  {dot}",
-        utc(event.happened_ms())
+        time(event.happened_ms())
     );
     line.extend(event.tags().flat_map(|tag| ["  #", tag]));
     if let Some(found) = &event.concurrency {
@@ -138,6 +163,18 @@ pub fn as_json(event: &Event) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lines_for_a_terminal_keep_their_ends_and_lose_their_controls() {
+        let mut terminal = Harmless(Vec::new());
+        terminal.write_all("\"a\u{9b}\"\n\"\u{202e}\"\n".as_bytes()).unwrap();
+        assert_eq!(terminal.0, b"\"a\\u009b\"\n\"\\u202e\"\n");
+    }
+
+    #[test]
+    fn a_time_in_nanoseconds_is_shown_as_it_was_given() {
+        assert_eq!(time(1_700_000_000_000_000_000), "$time=1700000000000000000");
+    }
 
     #[test]
     fn text_of_others_cannot_move_the_cursor_or_end_the_line() {

@@ -68,8 +68,11 @@ pub async fn run(args: Args) -> Result<Exit> {
 }
 
 fn write(salvager: &Salvager, file: &Path) -> Result<Salvaged> {
-    let mut writer =
-        if file == Path::new("-") { HistoryWriter::stdout() } else { HistoryWriter::create(file)? };
+    let mut writer = if file == Path::new("-") {
+        HistoryWriter::stdout(super::print::json_lines())
+    } else {
+        HistoryWriter::create(file)?
+    };
     let mut partitions = Partitions::default();
     let mut seen = Seen::default();
     let mut withheld = BTreeMap::new();
