@@ -221,10 +221,11 @@ def a_node_that_cannot_start(machines: Machines) -> Promise:
     """Repeats an installation that fails. It must not take a second node down."""
     plan = Path("plan.toml").read_text()
     edit_plan(plan, re.sub(r"(?m)^archive\..*\n", "", plan))
+    assert "get more warnings" in sh("! site/install eu-1 eu-2 eu-3 2>&1")
     for _ in range(2):
-        assert "node 1 does not start" in sh("! site/install eu-1 eu-2 eu-3 2>&1")
-    assert "nodes [1] do not serve" in sh("! site/install eu-2 2>&1")
+        assert "node 1 does not start" in sh("! site/install --force eu-1 eu-2 eu-3 2>&1")
     edit_plan(Path("plan.toml").read_text(), plan)
+    assert "nodes [1] do not serve" in sh("! site/install eu-2 2>&1")
     sh("site/install eu-1")
     return lambda _: True
 

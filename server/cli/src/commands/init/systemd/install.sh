@@ -3,7 +3,7 @@
 #
 #     install [--stopped | --force] [NODE...]
 #
-# It restarts no node that its region needs for a majority, except with --force.
+# It restarts no node that its region needs for a majority, and none whose new files get more warnings, except with --force.
 # With --stopped, the nodes are left stopped, as a restore needs them.
 set -eu
 site=$(cd "$(dirname "$0")" && pwd)

@@ -37,6 +37,14 @@ chown -R root:anabranch "$new" "$etc"
 chmod -R g+rX,g-w,o= "$new" "$etc"
 "$new/run" serve --check >/dev/null
 
+# Prints the number of warnings about the files in a folder. The new binary checks both, because it may know more checks.
+warnings() {
+    PATH=$new:$PATH "$1/run" serve --check 2>&1 >/dev/null | wc -l
+}
+if [ -z "${1:-}" ] && [ -e "$etc/run" ] && [ "$(warnings "$new")" -gt "$(warnings "$etc")" ]; then
+    refuse "node @NODE@ was not changed, because its new files get more warnings than the installed ones; correct them, or accept them with --force"
+fi
+
 served=false
 if "$etc/run" health >/dev/null 2>&1; then served=true; fi
 # A node that serves no clients may still be part of the majority, as long as its region has a leader.
