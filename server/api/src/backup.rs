@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
+use anabranch_engine::shard::GiveUpError;
 use anabranch_log::archive::ManifestId;
 use anabranch_log::{Record, RecordKind};
 use anabranch_proto::internal::backup_server::Backup;
 use anabranch_proto::internal::entry::Kind;
 use anabranch_proto::internal::{
     BeginRequest, BeginResponse, CopySnapshotRequest, CopySnapshotResponse, EntriesRequest,
-    EntriesResponse, Entry, VerifyArchivedRequest, VerifyArchivedResponse,
+    EntriesResponse, Entry, GiveUpArchivedRequest, GiveUpArchivedResponse, UnusedFoldersRequest,
+    UnusedFoldersResponse, VerifyArchivedRequest, VerifyArchivedResponse,
 };
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
@@ -102,6 +104,30 @@ impl Backup for Operator {
             Err(error) => return Err(unavailable(error)),
         };
         Ok(Response::new(VerifyArchivedResponse { next, problem }))
+    }
+
+    async fn give_up_archived(
+        &self,
+        request: Request<GiveUpArchivedRequest>,
+    ) -> Result<Response<GiveUpArchivedResponse>, Status> {
+        let GiveUpArchivedRequest { shard, object, dry_run } = request.into_inner();
+        let shard = self.api()?.shard_at(shard)?.clone();
+        match blocking(move || shard.give_up(&object, dry_run)).await {
+            Ok(lost) => {
+                Ok(Response::new(GiveUpArchivedResponse { first: lost.start, end: lost.end }))
+            }
+            Err(error @ GiveUpError::Unknown) => Err(Status::not_found(error.to_string())),
+            Err(error) => Err(Status::failed_precondition(error.to_string())),
+        }
+    }
+
+    async fn unused_folders(
+        &self,
+        request: Request<UnusedFoldersRequest>,
+    ) -> Result<Response<UnusedFoldersResponse>, Status> {
+        let shard = self.api()?.shard_at(request.into_inner().shard)?.clone();
+        let folders = shard.unused_folders().await.map_err(unavailable)?;
+        Ok(Response::new(UnusedFoldersResponse { folders }))
     }
 }
 

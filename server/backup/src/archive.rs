@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use crate::place::{BRIEF_PATIENCE, readable};
 use crate::{Error, Place};
 
-/// Time after a failure in which calls fail at once. Waiting readers would take the turns of all others.
+/// Time after a failure in which calls fail at once. Each waiting reader holds a thread.
 const REST: Duration = Duration::from_secs(2);
 /// Largest object that is written or read.
 const OBJECT_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -169,6 +169,29 @@ impl Archive for RealArchive {
     }
     fn concurrency(&self) -> usize {
         CONCURRENCY
+    }
+}
+
+impl Place {
+    /// Removes a folder of an archive. Its manifests go last, because nodes find an unused folder by them.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn remove_from_archive(&self, folder: &str) -> Result<(), Error> {
+        let mut left = vec![self.child(folder)];
+        while let Some(place) = left.pop() {
+            for name in place.folders().await? {
+                if name.starts_with("parts-") {
+                    place.remove_folder(&name).await?;
+                } else if name != "manifests" {
+                    left.push(place.child(&name));
+                }
+            }
+            for file in place.files().await? {
+                place.remove(&file).await?;
+            }
+        }
+        self.remove_folder(folder).await
     }
 }
 

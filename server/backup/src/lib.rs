@@ -37,7 +37,7 @@ pub use error::Error;
 pub use generation::{Generation, Whole};
 pub use manifest::{Anchor, Manifest, Owner};
 pub use objects::{Version, Write};
-pub use parts::Part;
+pub use parts::{Copies, Part};
 pub use place::{Place, is_inside};
 pub use snapshot::{Offered, Piece};
 pub use writer::Writer;

@@ -104,11 +104,8 @@ impl Parts {
         Ok((id, self.check(&file).await?))
     }
 
-    /// Reads a file, and compares it with the hash in its name.
     async fn check(&self, file: &str) -> Result<Chunk, Error> {
-        let bytes = self.region.get(file, BYTES_MAX).await?;
-        let chunk = Chunk { shared: Shared::of(file), ..Chunk::of(0..0, &bytes) };
-        if chunk.file() == file { Ok(chunk) } else { Err(Error::Damaged { file: file.to_owned() }) }
+        Ok(self.region.read_shared(file).await?.0)
     }
 }
 
@@ -120,7 +117,51 @@ fn unless_lost<T: Default>(error: Error) -> Result<T, Error> {
     }
 }
 
+/// The copies of parts in a region's backups, by their ids.
+pub struct Copies {
+    region: Place,
+    files: BTreeMap<u128, Vec<String>>,
+}
+
+impl Copies {
+    /// Lists those in the place of a region.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn list(region: &Place) -> Result<Self, Error> {
+        let mut files = BTreeMap::<_, Vec<_>>::new();
+        for (file, shared) in region.shared_files().await? {
+            files.entry(shared.id).or_default().push(file);
+        }
+        Ok(Self { region: region.clone(), files })
+    }
+
+    /// Returns the chunk of a part, unless no file has it whole.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn read(&self, id: u128) -> Result<Option<Bytes>, Error> {
+        for file in self.files.get(&id).into_iter().flatten() {
+            let read = self.region.read_shared(file).await;
+            if let Some((_, bytes)) = read.map(Some).or_else(unless_lost)? {
+                return Ok(Some(bytes));
+            }
+        }
+        Ok(None)
+    }
+}
+
 impl Place {
+    /// Reads a shared file, and compares it with the hash in its name.
+    async fn read_shared(&self, file: &str) -> Result<(Chunk, Bytes), Error> {
+        let bytes = self.get(file, BYTES_MAX).await?;
+        let chunk = Chunk { shared: Shared::of(file), ..Chunk::of(0..0, &bytes) };
+        if chunk.file() != file {
+            return Err(Error::Damaged { file: file.to_owned() });
+        }
+        Ok((chunk, bytes))
+    }
+
     /// Returns the place that has the file of a chunk.
     pub(crate) fn home_of(&self, chunk: &Chunk) -> Result<Self, Error> {
         if chunk.is_shared() { Ok(self.generation()?.0) } else { Ok(self.clone()) }

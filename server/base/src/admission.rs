@@ -6,6 +6,7 @@
 
 mod calls;
 mod stalled;
+mod turns;
 mod window;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use crate::env::{Awaited, blocking_while_awaited};
 pub use calls::{Calls, Method, Outcome};
 use stalled::Deposits;
 pub use stalled::{Deposit, Evicted};
+use turns::{Seat, WAITING_OF_ALL, WaitingRoom};
 use window::{Entry, Window};
 
 /// Divisor for the share of one caller: each may hold this part of the total limit.
@@ -96,6 +98,8 @@ struct Ledger {
     refused: AtomicU64,
     calls: Calls,
     window: Mutex<Window>,
+    /// Places for the threads that wait for the archive.
+    waiting: Arc<Semaphore>,
 }
 
 impl Ledger {
@@ -108,7 +112,8 @@ impl Admission {
     /// Sets the limit for all callers together to `bytes_max`, and for each to a quarter of it.
     pub fn new(bytes_max: usize) -> Self {
         let (held, freed, accounts, refused, calls, window) = Default::default();
-        Self(Arc::new(Ledger { bytes_max, held, freed, accounts, refused, calls, window }))
+        let waiting = Arc::new(Semaphore::new(WAITING_OF_ALL));
+        Self(Arc::new(Ledger { bytes_max, held, freed, accounts, refused, calls, window, waiting }))
     }
 
     /// Returns the account of a caller. It stays the same as long as the caller holds bytes or has work
@@ -129,6 +134,7 @@ impl Admission {
             long: Arc::new(Semaphore::new(1)),
             log_ins: Arc::new(Semaphore::new(1)),
             appends: Arc::new(Semaphore::new(STEPS)),
+            waiting: WaitingRoom::within(&self.0.waiting),
         });
         accounts.insert(caller, Arc::downgrade(&account));
         account
@@ -165,6 +171,7 @@ pub struct Account {
     long: Arc<Semaphore>,
     appends: Arc<Semaphore>,
     log_ins: Arc<Semaphore>,
+    waiting: WaitingRoom,
 }
 
 impl Account {
@@ -180,8 +187,12 @@ impl Account {
     /// # Errors
     /// [`Full`].
     pub fn check(&self) -> Result<(), Full> {
+        self.check_beside(0)
+    }
+
+    fn check_beside(&self, own: usize) -> Result<(), Full> {
         let unsent = self.unsent.load(Ordering::SeqCst).min(self.ledger.share());
-        self.check_holding(self.held().saturating_sub(unsent))
+        self.check_holding(self.held().saturating_sub(unsent + own))
     }
 
     fn check_for_reads(&self) -> Result<(), Full> {
@@ -316,9 +327,9 @@ impl Account {
     pub async fn step(self: &Arc<Self>) -> Result<Turn, Full> {
         // The time in the queue counts too.
         let until = Instant::now() + READ_WITHIN;
-        let turn = Arc::clone(&self.steps).acquire_owned().await.expect("it is never closed");
+        let seat = Seat::take(&self.steps, &self.waiting).await;
         self.room_until(until).await?;
-        Ok(Turn { account: Arc::clone(self), _turn: turn })
+        Ok(Turn { account: Arc::clone(self), seat })
     }
 
     /// Runs work that may take long, away from the threads that drive tasks. The work of one caller runs one
@@ -327,7 +338,7 @@ impl Account {
         &self,
         work: impl FnOnce(&Awaited) -> T + Send + 'static,
     ) -> T {
-        in_turn(&self.long, work).await
+        in_turn(Seat::take(&self.long, &self.waiting).await, work).await
     }
 
     /// Does the same as [`long_work`](Self::long_work), for work that an append waits for. It has turns of its own.
@@ -335,7 +346,7 @@ impl Account {
         &self,
         work: impl FnOnce(&Awaited) -> T + Send + 'static,
     ) -> T {
-        in_turn(&self.appends, work).await
+        in_turn(Seat::take(&self.appends, &self.waiting).await, work).await
     }
 
     /// Waits for the turn to have a password checked.
@@ -350,15 +361,10 @@ impl Account {
 }
 
 async fn in_turn<T: Send + 'static>(
-    turns: &Arc<Semaphore>,
+    seat: Arc<Seat>,
     work: impl FnOnce(&Awaited) -> T + Send + 'static,
 ) -> T {
-    let turn = Arc::clone(turns).acquire_owned().await.expect("it is never closed");
-    blocking_while_awaited(move |awaited| {
-        let _turn = turn;
-        work(awaited)
-    })
-    .await
+    blocking_while_awaited(move |awaited| seat.run(|| work(awaited))).await
 }
 
 impl Drop for Account {
@@ -388,10 +394,15 @@ impl Drop for Queued<'_> {
 #[derive(Debug)]
 pub struct Turn {
     account: Arc<Account>,
-    _turn: OwnedSemaphorePermit,
+    seat: Arc<Seat>,
 }
 
 impl Turn {
+    /// Runs the step, on a thread for blocking work. Other reads get the turn while it waits for the archive.
+    pub fn run<T>(&self, step: impl FnOnce() -> T) -> T {
+        self.seat.run(step)
+    }
+
     /// Ends the turn, and counts the bytes that were found. They count before the next turn begins.
     pub fn end(self, bytes: usize) -> Held {
         self.account.count_unsent(bytes)
@@ -435,13 +446,14 @@ impl Held {
         }
     }
 
-    /// Does the same as [`set`](Self::set), but fails if there is no room for more bytes.
+    /// Does the same as [`set`](Self::set), but fails if there is no room for more bytes. Its own bytes so far do not
+    /// count, so a request that arrives in pieces is treated like one that announces its size.
     ///
     /// # Errors
     /// [`Full`].
     pub fn try_set(&mut self, bytes: usize) -> Result<(), Full> {
         if bytes > self.bytes {
-            self.account.check().map_err(|full| self.account.refuse(full))?;
+            self.account.check_beside(self.bytes).map_err(|full| self.account.refuse(full))?;
         }
         self.set(bytes);
         Ok(())
@@ -503,6 +515,14 @@ mod tests {
         assert_eq!(other.take(1).unwrap_err().held, 100);
         drop((most, rest));
         assert_eq!((admission.held(), greedy.held()), (0, 0));
+    }
+
+    #[test]
+    fn a_request_that_grows_is_not_refused_for_its_own_bytes() {
+        let account = Admission::new(400).account(caller(1));
+        let mut growing = account.take(90).unwrap();
+        [120, 150].into_iter().try_for_each(|bytes| growing.try_set(bytes)).unwrap();
+        assert!(account.count(0).try_set(1).is_err());
     }
 
     #[tokio::test]

@@ -3,6 +3,7 @@
 //! Each one takes clients or an [`Environment`](anabranch_server::node::Environment), and tells its steps to a callback.
 //! Nothing here prints or parses flags, so the command line and the simulation run the same code.
 
+pub mod archive;
 pub mod complete;
 pub mod date;
 pub mod errors;

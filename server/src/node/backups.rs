@@ -2,9 +2,10 @@
 //!
 //! The leader of the first shard copies all shards. All progress is in the store, so the next leader goes on from
 //! there. The other nodes only look: they learn the backup's age, and show early that they cannot reach it.
-//! Every node also [compares](compare) its logs with the backup.
+//! Every node also [compares](compare) its logs with the backup, and a leader takes [lost] objects of the archive from there.
 
 mod compare;
+mod lost;
 mod source;
 
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use anabranch_backup::{Error, Generation, Place, Writer, copy};
 use anabranch_core::Incarnation;
 use anyhow::{Context, Result, ensure};
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use futures_util::{FutureExt, TryStreamExt};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,6 +21,7 @@ use super::{Environment, Node, fail};
 use crate::config::Backup;
 use crate::shard::{BackupStatus, Shard};
 use compare::{Comparison, limit_the_wait};
+use lost::fetch_lost;
 use source::Sources;
 
 /// Pause after a run that has failed. It doubles up to `backup.every`.
@@ -59,7 +61,11 @@ impl Node {
                     .iter()
                     .map(|shard| Comparison { sources, settings, shard }.run());
                 ended
-                    .run_until_cancelled(Box::pin(join(schedule.run(), join_all(comparing))))
+                    .run_until_cancelled(Box::pin(join3(
+                        schedule.run(),
+                        join_all(comparing),
+                        fetch_lost(sources, settings),
+                    )))
                     .await;
             }
             .boxed_local()
@@ -163,7 +169,7 @@ impl Schedule {
             let from_ms = self.now_ms()?.min(whole.until_ms).saturating_sub(keep_ms);
             place.prune(&all, from_ms).await.context("failed to remove an old generation")?;
             if whole.since_ms > from_ms {
-                return Ok(());
+                return self.sources.check_graves().await;
             }
         }
         let number = all.last().map_or(1, |last| last.number.saturating_add(1));

@@ -48,6 +48,11 @@ impl Catalog {
         self.forgotten.contains(&subject) || own.is_forgotten(subject)
     }
 
+    /// Returns the number of subjects that have graves in the copy, and that the node has not forgotten.
+    pub(super) fn foreign_graves(&self, own: &Reader) -> usize {
+        self.forgotten.iter().filter(|subject| !own.is_forgotten(**subject)).count()
+    }
+
     /// Notes that a subject has a grave. Its keys in the parts so far make these stale.
     pub(super) fn bury(&mut self, subject: SubjectHash, own: &Reader) -> io::Result<()> {
         if !self.is_forgotten(subject, own) {

@@ -18,6 +18,8 @@ pub struct Lacking {
     names: Mutex<BTreeMap<KeyId, Name>>,
     /// Subjects that the log or a saved file forgets. A caller with [`Keys`] asks those instead.
     forgotten: Mutex<BTreeSet<Arc<str>>>,
+    /// Those of them whose keys are needed, and that only a saved file forgets.
+    only_saved: Mutex<BTreeSet<Arc<str>>>,
 }
 
 impl Lacking {
@@ -49,10 +51,17 @@ impl Lacking {
     pub fn find_in(&self, saved: &Reader) -> Result<(), KeyError> {
         for stored in saved.all() {
             let Record { name, secret } = stored?.record;
-            self.names.lock().remove(&name.id);
-            self.forgotten.lock().extend(secret.is_none().then_some(name.subject));
+            let is_needed = self.names.lock().remove(&name.id).is_some();
+            if secret.is_none() && self.forgotten.lock().insert(name.subject.clone()) && is_needed {
+                self.only_saved.lock().insert(name.subject);
+            }
         }
         Ok(())
+    }
+
+    /// Returns the subjects of events that a saved file forgets, and that the noted commands do not.
+    pub fn forgotten_only_in_saved(&self) -> BTreeSet<Arc<str>> {
+        self.only_saved.lock().clone()
     }
 
     pub(super) fn add(&self, names: impl IntoIterator<Item = Name>) {

@@ -91,6 +91,11 @@ impl Saved {
     pub fn has_succeeded(&self) -> bool {
         self.has_succeeded
     }
+
+    /// Returns the number of subjects that the copy says are forgotten, and that this node has not forgotten.
+    pub fn foreign_graves(&self, keys: &Keys) -> usize {
+        self.known.as_ref().map_or(0, |known| known.catalog.foreign_graves(&keys.table.reader))
+    }
 }
 
 impl SavedObject {

@@ -263,8 +263,19 @@ async fn verify_all(place: &Place, keys: Option<&SavedKeys>) -> Result<()> {
 }
 
 async fn verify_shards(first: &Place, keys: Option<&SavedKeys>) -> Result<()> {
-    let manifest = verify(first, keys).await?;
-    for shard in 1..shards_in(first, &manifest).await? {
+    let (manifest, needed) = verify(first, keys).await?;
+    let shards = shards_in(first, &manifest).await?;
+    // With several shards, another one may have forgotten the subject.
+    let forgotten = needed.keys.forgotten_only_in_saved();
+    if let Some(first) = forgotten.first().filter(|_| shards == 1) {
+        eprintln!(
+            "warning: the saved keys forget subjects that this backup does not, such as {} ({} in all). That is right \
+             only if they were forgotten after it",
+            clean(first),
+            forgotten.len()
+        );
+    }
+    for shard in 1..shards {
         verify(&first.of_shard(shard), keys).await.with_context(|| format!("shard-{shard}"))?;
     }
     Ok(())
@@ -294,7 +305,7 @@ fn read_chunks<'a>(
 }
 
 /// Names every chunk that is missing or damaged, and every subject without its keys.
-async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
+async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<(Manifest, Needed)> {
     let manifest = place.manifest().await?;
     let (mut bad, mut all) = (0, 0);
     let needed = Needed::default();
@@ -330,7 +341,7 @@ async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
         );
     }
     payloads.iter().for_each(|line| println!("{line}"));
-    Ok(manifest)
+    Ok((manifest, needed))
 }
 
 fn describe(manifest: &Manifest) -> String {

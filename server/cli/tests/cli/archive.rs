@@ -1,5 +1,6 @@
 //! Old segments in a folder that stands for an object store, with a real process.
 
+mod lost;
 mod shared;
 
 use std::path::Path;

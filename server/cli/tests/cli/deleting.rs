@@ -36,6 +36,19 @@ async fn the_guide_is_true_and_rules_delete_by_themselves() {
     assert!(refused.to_string().contains("older than what category tick keeps"), "{refused}");
 }
 
+#[test]
+fn deleted_bytes_leave_the_newest_segment_of_a_quiet_store() {
+    let (_dir, mut eu) = one_region();
+    eu.stop();
+    eu.configure("log = { compact-every = \"100ms\" }");
+    eu.start();
+    at(&eu, "append gone-1 Noted --data \"secret\"");
+    at(&eu, "append kept-1 Noted --data \"public\"");
+    at(&eu, "delete gone-1");
+    eventually("the bytes are gone", || !is_in_log(&eu, "secret"));
+    assert!(at(&eu, "read --all").contains("public"));
+}
+
 #[tokio::test]
 async fn deleted_bytes_leave_the_disk_and_never_reach_a_region_that_was_away() {
     let (_dir, [mut asia, mut eu, mut us]) = three_regions();

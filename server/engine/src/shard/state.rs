@@ -18,6 +18,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::lost_parts::LostParts;
 use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
 use super::payloads::{Incomplete, Missing};
 use super::siblings::Siblings;
@@ -75,6 +76,7 @@ pub struct ShardState {
     terms: Mutex<TermStarts>,
     /// Reason why the last try to use the archive has failed, if it has.
     archive_problem: Mutex<Option<String>>,
+    pub(super) lost_parts: LostParts,
     backup: Mutex<BackupStatus>,
     integrity: Mutex<Integrity>,
     siblings: Siblings,
@@ -105,6 +107,7 @@ impl ShardState {
             missing_payloads: Mutex::new(Some(Missing::default())),
             terms: Mutex::default(),
             archive_problem: Mutex::default(),
+            lost_parts: LostParts::default(),
             backup: Mutex::default(),
             integrity: Mutex::new(Integrity {
                 scrubbed: Instant::now(),

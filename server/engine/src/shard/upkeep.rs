@@ -18,7 +18,7 @@ use anabranch_log::derived::Checkpoints;
 use anabranch_log::store::{Compactor, RewriteError};
 use bytes::Bytes;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::ShardState;
 use super::machine::Checkpointer;
@@ -124,8 +124,15 @@ impl Upkeep {
         let now = Instant::now();
         let mut rest = Rest::new(now, self.state.tally().applied_bytes());
         let mut is_archive_behind = false;
+        let state = Arc::clone(&self.state);
         let mut rounds = blocking(move || self.resume(now)).await;
-        while timeout(pause, stop.wait_for(|stop| *stop)).await.is_err() {
+        loop {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return,
+                () = state.lost_parts.added.notified() => {}
+                () = sleep(pause) => {}
+            }
             let (back, result, work) = step(rounds, Rounds::step).await;
             rounds = back;
             pause = rest.after(work, Instant::now(), rounds.of.state.tally().applied_bytes());
@@ -150,6 +157,7 @@ impl Upkeep {
                     if !rounds.compression.is_behind()
                         && !is_archive_behind
                         && !rounds.is_index_behind
+                        && !state.lost_parts.has_remedies()
                     {
                         pause = rounds.of.every;
                     }

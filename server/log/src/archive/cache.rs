@@ -7,13 +7,13 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use super::marker::Marker;
 use super::object::Object;
 use super::pages::{PAGE, Pages};
 use super::part::{PartObject, damaged, file_of, missing};
-use super::{Archive, ArchiveOptions};
+use super::{Archive, ArchiveOptions, waiting};
 use crate::cache::ClockCache;
 use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
@@ -27,6 +27,8 @@ const MEMORY_BYTES: usize = if cfg!(test) { 1 } else { 16 * 1024 * 1024 };
 const SCAN_BYTES: u64 = 768 * PAGE;
 /// Most parts that it announces.
 const SCAN_PARTS: usize = 4;
+/// Bytes of running downloads at which further ones wait.
+const DOWNLOAD_BYTES: u64 = 4 * SCAN_BYTES;
 
 /// An archive with its caches.
 pub(crate) struct Cached {
@@ -37,6 +39,8 @@ pub(crate) struct Cached {
     decoded: ClockCache<u64, Arc<Vec<Record>>>,
     /// Locks of the objects that are being downloaded, by their hash. Further readers wait for the first one.
     loading: Mutex<BTreeMap<u64, Weak<Mutex<()>>>>,
+    /// Bytes of the running downloads, and the signal that one has ended.
+    downloading: (Mutex<u64>, Condvar),
     /// Hashes of the last objects that a scan has announced, and that nobody has read since.
     announced: Mutex<VecDeque<u64>>,
     /// Errors of the objects that were missing, damaged or refused, by their first entry in the store.
@@ -55,6 +59,7 @@ impl Cached {
             pages: Pages::open(disk, log.join(FOLDER), MEMORY_BYTES, cache_bytes),
             decoded: ClockCache::new(MEMORY_BYTES),
             loading: Mutex::default(),
+            downloading: Default::default(),
             announced: Mutex::default(),
             lost: Mutex::default(),
         }
@@ -97,9 +102,12 @@ impl Cached {
             }
             bytes += next.bytes;
         }
-        let turn = self.turn(object.hash);
-        let _turn = turn.lock();
-        self.download_beginning(object)
+        if !self.lacks_beginning(object) {
+            // Nothing is downloaded, so the reader need not wait for anyone.
+            self.announced.lock().retain(|hash| *hash != object.hash);
+            return Ok(());
+        }
+        self.in_turn(object.hash, || self.download_beginning(object))
     }
 
     fn lacks_beginning(&self, object: &PartObject) -> bool {
@@ -109,9 +117,24 @@ impl Cached {
     fn download_beginning(&self, object: &PartObject) -> io::Result<()> {
         self.announced.lock().retain(|hash| *hash != object.hash);
         if self.lacks_beginning(object) {
-            self.pages.keep((object.hash, 0), &object.read(&*self.store, beginning(object))?);
+            self.download(object, beginning(object))?;
         }
         Ok(())
+    }
+
+    /// Downloads whole pages into the cache.
+    fn download(&self, object: &PartObject, range: Range<u64>) -> io::Result<Bytes> {
+        let (running, ended) = &self.downloading;
+        let size = range.end - range.start;
+        let mut bytes = running.lock();
+        ended.wait_while(&mut bytes, |bytes| *bytes >= DOWNLOAD_BYTES);
+        *bytes += size;
+        drop(bytes);
+        let content = object.read(&*self.store, range.clone());
+        content.iter().for_each(|it| self.pages.keep((object.hash, range.start / PAGE), it));
+        *running.lock() -= size;
+        ended.notify_all();
+        content
     }
 
     /// Returns at least one byte from `offset` on, for a reader that wants them up to `end`.
@@ -122,21 +145,20 @@ impl Cached {
         if let Some(bytes) = cached() {
             return Ok(bytes);
         }
-        let turn = self.turn(object.hash);
-        let _turn = turn.lock();
-        // A scan asks the index of a part before it reads the first record.
-        if self.announced.lock().contains(&object.hash) {
-            self.download_beginning(object)?;
-        }
-        if let Some(bytes) = cached() {
-            return Ok(bytes);
-        }
-        let count = object.bytes.div_ceil(PAGE);
-        let pages = self.pages.to_download(object.hash, page..end.div_ceil(PAGE), count);
-        let start = pages.start * PAGE;
-        let bytes = object.read(&*self.store, start..object.bytes.min(pages.end * PAGE))?;
-        self.pages.keep((object.hash, pages.start), &bytes);
-        Ok(bytes.slice((offset - start) as usize..))
+        self.in_turn(object.hash, || {
+            // A scan asks the index of a part before it reads the first record.
+            if self.announced.lock().contains(&object.hash) {
+                self.download_beginning(object)?;
+            }
+            if let Some(bytes) = cached() {
+                return Ok(bytes);
+            }
+            let count = object.bytes.div_ceil(PAGE);
+            let pages = self.pages.to_download(object.hash, page..end.div_ceil(PAGE), count);
+            let start = pages.start * PAGE;
+            let bytes = self.download(object, start..object.bytes.min(pages.end * PAGE))?;
+            Ok(bytes.slice((offset - start) as usize..))
+        })
     }
 
     /// Removes the pages of the objects whose hash `doomed` accepts.
@@ -160,15 +182,15 @@ impl Cached {
         if let Some(records) = self.decoded.find(&key) {
             return Ok(records);
         }
-        let turn = self.turn(object.tag);
-        let _turn = turn.lock();
-        if let Some(records) = self.decoded.find(&key) {
-            return Ok(records);
-        }
-        let records = Arc::new(self.fetch(object)?);
-        let bytes = records.iter().map(|record| record.stored_bytes() + size_of::<Record>()).sum();
-        self.decoded.keep(key, Arc::clone(&records), bytes);
-        Ok(records)
+        self.in_turn(object.tag, || {
+            if let Some(records) = self.decoded.find(&key) {
+                return Ok(records);
+            }
+            let records = Arc::new(self.fetch(object)?);
+            let bytes = records.iter().map(|it| it.stored_bytes() + size_of::<Record>()).sum();
+            self.decoded.keep(key, Arc::clone(&records), bytes);
+            Ok(records)
+        })
     }
 
     /// Does the same, past the cache.
@@ -181,12 +203,17 @@ impl Cached {
             .map_err(|error| self.failure(object.entries.start, object.name.clone(), error.into()))
     }
 
-    fn turn(&self, key: u64) -> Arc<Mutex<()>> {
+    /// Runs a download from an object, after the other ones from that object.
+    fn in_turn<T>(&self, key: u64, download: impl FnOnce() -> T) -> T {
         let mut loading = self.loading.lock();
         loading.retain(|_, turn| turn.strong_count() > 0);
         let turn = loading.get(&key).and_then(Weak::upgrade).unwrap_or_default();
         loading.insert(key, Arc::downgrade(&turn));
-        turn
+        drop(loading);
+        waiting(|| {
+            let _turn = turn.lock();
+            download()
+        })
     }
 }
 

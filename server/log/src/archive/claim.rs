@@ -40,6 +40,11 @@ impl Claim {
         format!("{}{life}", Self::PREFIX)
     }
 
+    /// Returns the incarnation in the name of such a file.
+    pub fn life_of(file: &str) -> Option<Incarnation> {
+        u128::from_str_radix(file.strip_prefix(Self::PREFIX)?, 16).ok().map(Incarnation)
+    }
+
     /// Returns the content of the file: the cluster, and then one line for each node.
     pub fn encode(&self) -> Bytes {
         let lines = [&self.cluster].into_iter().chain(&self.nodes);

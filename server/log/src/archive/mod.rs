@@ -16,6 +16,7 @@ pub(crate) mod object;
 mod pages;
 pub(crate) mod part;
 pub(crate) mod pointer;
+mod waiting;
 
 use std::fmt::Debug;
 use std::io;
@@ -29,6 +30,7 @@ pub use claim::{Claim, Claimed};
 pub use marker::{marker_of, was_used};
 pub use memory::MemoryArchive;
 pub use part::ManifestId;
+pub use waiting::{Waiter, waiting, with_waiter};
 
 /// An object store. Each call waits for its answer, for a limited time. A write is whole and durable, or absent.
 ///

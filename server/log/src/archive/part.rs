@@ -6,6 +6,8 @@
 //!     BRANCH/parts-GROUP/NUMBER-ID        the segment of a part, followed by its index file
 //!     BRANCH/forked                       exists if another branch or incarnation may read these parts
 //!     BRANCH/converted                    time from which no node has read an object of format 3
+//!     BRANCH/grace                        longest time for which a writer wants replaced objects to stay
+//!     BRANCH/copied                       time from which no node has read an object of another branch
 //! ```
 
 use std::io;
@@ -126,11 +128,20 @@ impl PartObject {
     /// Checks all bytes in the store.
     pub fn check(&self, store: &dyn Archive) -> io::Result<()> {
         self.look_for(store)?;
+        if self.has_hash(store)? { Ok(()) } else { Err(damaged()) }
+    }
+
+    /// Returns true if the object is missing or damaged. A refusal of the store is an error.
+    pub fn is_gone(&self, store: &dyn Archive) -> io::Result<bool> {
+        Ok(store.size(&self.name())? != Some(self.bytes) || !self.has_hash(store)?)
+    }
+
+    fn has_hash(&self, store: &dyn Archive) -> io::Result<bool> {
         let mut hash = Xxh3::new();
         for start in (0..self.bytes).step_by(CHECK_BYTES as usize) {
             hash.update(&self.read(store, start..self.bytes.min(start + CHECK_BYTES))?);
         }
-        if hash.digest() == self.hash { Ok(()) } else { Err(damaged()) }
+        Ok(hash.digest() == self.hash)
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {

@@ -460,7 +460,7 @@ impl State {
     }
 }
 
-fn file_name(first_entry: u64) -> String {
+pub(crate) fn file_name(first_entry: u64) -> String {
     format!("{first_entry:020}.idx")
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::IndexError;
 use crate::archive::cache::Cached;
 use crate::archive::part::PartObject;
+use crate::archive::waiting;
 use crate::disk::DiskFile;
 
 /// Place of an index file in the archive. Clones are cheap.
@@ -27,7 +28,7 @@ impl Remote {
 
     /// Returns all its bytes, past that cache.
     pub(super) fn download(&self) -> io::Result<Bytes> {
-        self.object.read(&*self.archive.store, self.offset..self.object.bytes)
+        waiting(|| self.object.read(&*self.archive.store, self.offset..self.object.bytes))
     }
 
     /// Announces a [`download`](Self::download).

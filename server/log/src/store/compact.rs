@@ -135,8 +135,26 @@ impl Compactor {
         self.waste = self.segments.values().map(|segment| segment.waste).sum();
         let planned = parts.all().rev().try_for_each(|part| self.plan(&parts, part, &deleted));
         planned.inspect_err(|_| self.passes.clear())?;
+        self.plan_newest(&parts, &deleted);
         self.deleted = deleted;
         Ok(())
+    }
+
+    /// Counts the rounds for which deletions have reached into the newest segment, and seals it once it is due. In a quiet
+    /// store, it would never fill.
+    fn plan_newest(&mut self, parts: &Parts<'_>, deleted: &Deleted) {
+        let IndexedLog { log, index, .. } = parts.live();
+        let newest = log.segments_from(index.sealed_end()).next().filter(|it| !it.sealed);
+        let Some(first) = newest.map(|it| it.first_index) else { return };
+        let key = first.max(index.first_entry());
+        if deleted.beyond(&index.held_before(key).unwrap_or_default()).next().is_some() {
+            let segment = self.segments.entry(key).or_default();
+            segment.is_stale = true;
+            segment.waited += 1;
+            if segment.waited >= PATIENCE {
+                log.seal(first);
+            }
+        }
     }
 
     /// Adds the passes over one part of the store.

@@ -1,5 +1,6 @@
 //! Reads the log of a running node, at its Raft port.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anabranch_backup::{Error, Offered, Owner, Piece, Source};
@@ -9,11 +10,12 @@ use anabranch_proto::internal::backup_client::BackupClient;
 use anabranch_proto::internal::entry::Kind;
 use anabranch_proto::internal::{
     BeginRequest, BeginResponse, CopySnapshotRequest, CopySnapshotResponse, EntriesRequest, Entry,
-    VerifyArchivedRequest, VerifyArchivedResponse,
+    GiveUpArchivedRequest, UnusedFoldersRequest, VerifyArchivedRequest, VerifyArchivedResponse,
 };
 use anyhow::{Context, Result};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
+use tonic::Code;
 use tonic::transport::Channel;
 
 use super::Region;
@@ -61,6 +63,25 @@ impl RemoteLog {
         let request = VerifyArchivedRequest { shard: self.shard.into(), entry };
         let verified = timeout(ANSWER_WITHIN, self.client.clone().verify_archived(request)).await?;
         Ok(verified.map_err(|status| answered(&self.at, status))?.into_inner())
+    }
+
+    /// Asks the leader to give up the events of a lost object. Returns their positions, or `None` if its log has no such
+    /// object.
+    pub async fn give_up(&self, object: &str, dry_run: bool) -> Result<Option<Range<u64>>> {
+        let request =
+            GiveUpArchivedRequest { shard: self.shard.into(), object: object.to_owned(), dry_run };
+        match timeout(ANSWER_WITHIN, self.client.clone().give_up_archived(request)).await? {
+            Ok(lost) => Ok(Some(lost.get_ref().first..lost.get_ref().end)),
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            Err(status) => Err(answered(&self.at, status)),
+        }
+    }
+
+    /// Returns the folders of the archive that the region has left, and that none of its nodes reads any more.
+    pub async fn unused_folders(&self) -> Result<Vec<String>> {
+        let request = UnusedFoldersRequest { shard: self.shard.into() };
+        let unused = timeout(ANSWER_WITHIN, self.client.clone().unused_folders(request)).await?;
+        Ok(unused.map_err(|status| answered(&self.at, status))?.into_inner().folders)
     }
 
     async fn ask(&self, request: EntriesRequest) -> Result<Vec<Record>> {

@@ -164,6 +164,18 @@ impl Sources {
         LocalLog { of: self, shard: shard.clone(), life, first: shard.first_index(), end }
     }
 
+    /// Fails if a restore with the saved keys would forget subjects that this log has not forgotten.
+    pub async fn check_graves(&self) -> Result<()> {
+        let Some(keys) = self.shards[0].state().keys() else { return Ok(()) };
+        let subjects = self.saved.lock().await.foreign_graves(keys);
+        ensure!(
+            subjects == 0,
+            "another writer has destroyed the saved keys of subjects that this region has not forgotten ({subjects}); \
+             give this region a new backup.keys-to"
+        );
+        Ok(())
+    }
+
     async fn save_keys(&self) -> Result<()> {
         let Some((to, keys)) = self.keys_to.as_ref().zip(self.shards[0].state().keys()) else {
             return Ok(());

@@ -310,8 +310,11 @@ impl<V: View> Reader<V> {
         let mut unchecked = std::mem::take(&mut self.unchecked);
         let (walk, listening, unchecked, held, result) = blocking(move || {
             listening.renew(&span);
-            let result = walk.step(&span, &mut batch);
-            let result = result.and_then(|step| given.add(&span, &batch).map(|()| step));
+            let mut step = || {
+                let step = walk.step(&span, &mut batch)?;
+                given.add(&span, &batch).map(|()| step)
+            };
+            let result = if let Some(turn) = &turn { turn.run(step) } else { step() };
             let held = turn.map(|turn| turn.end(batch.bytes()));
             let result = recheck(&span, &mut unchecked).and_then(|()| Ok((result?, batch)));
             ((walk, given), listening, unchecked, held, result)

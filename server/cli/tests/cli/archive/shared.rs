@@ -13,7 +13,7 @@ use crate::lifecycle::{at, refused, try_at};
 use crate::region::{Region, eventually, one_region, two_regions};
 
 /// Gives a node small segments, and an archive that takes them at once. Returns that archive.
-fn tier(node: &Region, dir: &Path, edit: impl FnOnce(&mut Config)) -> PathBuf {
+pub(super) fn tier(node: &Region, dir: &Path, edit: impl FnOnce(&mut Config)) -> PathBuf {
     let archive = dir.join("archive");
     std::fs::create_dir_all(&archive).unwrap();
     let mut config = Config::read(node.config().as_ref()).unwrap();
@@ -30,7 +30,7 @@ fn tier(node: &Region, dir: &Path, edit: impl FnOnce(&mut Config)) -> PathBuf {
 }
 
 /// Fills one segment for each text, in a stream of that name.
-async fn fill(node: &Region, texts: &[&str]) {
+pub(super) async fn fill(node: &Region, texts: &[&str]) {
     eventually("the region serves", || try_at(node, "health").is_ok());
     let client = client("eu", node);
     for text in texts {
@@ -50,7 +50,7 @@ fn has_in_snapshot(node: &Region, text: &str) -> bool {
     holds(&node.data().join("shard-0/snapshot"), text)
 }
 
-fn has_moved(node: &Region, text: &str) -> bool {
+pub(super) fn has_moved(node: &Region, text: &str) -> bool {
     !crate::deleting::is_in_log(node, text) && !has_in_snapshot(node, text)
 }
 
@@ -89,7 +89,7 @@ async fn purged_events_leave_the_archive_and_a_new_node_stores_none_of_it() {
 }
 
 /// Returns the files below a folder, sorted.
-fn files_in(path: &Path) -> Vec<PathBuf> {
+pub(super) fn files_in(path: &Path) -> Vec<PathBuf> {
     let Ok(entries) = std::fs::read_dir(path) else { return vec![path.to_owned()] };
     let mut files = Vec::from_iter(entries.flatten().flat_map(|entry| files_in(&entry.path())));
     files.sort();
@@ -271,7 +271,10 @@ async fn a_recovered_region_copies_its_parts_and_leaves_those_of_its_former_life
     let events = at(&eu, "read --all");
     eventually("the deleted bytes leave the new life", || !holds(&new, "secret!"));
     assert!(holds(&former, "secret!") && former.join("shard-0/0/forked").exists());
-    std::fs::remove_dir_all(former).unwrap();
+    eventually("it asks for a prune", || at(&eu, "status").contains("`anabranch archive prune`"));
+    assert!(at(&eu, "archive prune").contains("unused: eu/") && holds(&former, "secret!"));
+    assert!(at(&eu, "archive prune --yes").contains("removed eu/") && !holds(&archive, "secret!"));
+    eventually("it asks no more", || !at(&eu, "status").contains("archive prune"));
     at(&eu, "archive verify");
     eu.kill();
     eu.start();
@@ -387,8 +390,11 @@ async fn a_copy_of_the_disks_removes_no_object_until_it_takes_over() {
     eventually("it says why", || at(&copy, "status").contains("is a copy of their disks"));
     assert_eq!(files_in(&archive), before);
 
+    // The original's grace period still counts.
     at(&copy, "backup take-over");
-    eventually("it purges", || !holds(&archive, "first!"));
+    eventually("it replaces the part", || has_moved(&copy, "other!"));
+    std::thread::sleep(Duration::from_secs(1));
+    assert!(holds(&archive, "first!"));
 }
 
 #[tokio::test]

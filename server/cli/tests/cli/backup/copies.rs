@@ -67,6 +67,23 @@ async fn a_copy_writes_neither_backups_nor_keys_of_the_original() {
 }
 
 #[tokio::test]
+async fn a_key_that_another_writer_has_destroyed_is_reported() {
+    let (dir, mut eu, _) = production().await;
+    let (own, mut copy) = copy_of(&eu);
+    configure(&copy, place_in(own.path()).as_ref(), &dir.path().join("keys"));
+    copy.start();
+    at(&copy, "backup take-over");
+    at(&copy, "forget p-1");
+    backed_up(&place_in(own.path())).await;
+    copy.stop();
+    eu.start();
+    at(&eu, "backup take-over");
+    says(&eu, "subjects that this region has not forgotten (1)");
+    let verified = crate::run(["backup", "verify", "--config", &eu.config()]);
+    assert!(crate::text(&verified.stderr).contains("that this backup does not, such as p-1"));
+}
+
+#[tokio::test]
 async fn another_installation_destroys_no_saved_key() {
     let (dir, mut eu, place) = production().await;
     let (own, [mut other]) = regions_down(["eu"]);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anabranch_base::env::dial_node;
 use anabranch_core::ShardId;
-use anabranch_log::store::Reader;
+use anabranch_log::store::{Reader, Store};
 use anabranch_proto::internal::backup_client::BackupClient;
 use anabranch_proto::internal::{BeginRequest, BeginResponse};
 use anabranch_raft::RaftGroup;
@@ -45,8 +45,8 @@ impl Fellows<'_> {
         if leads && self.raft.shard() == ShardId(0) { IfEmpty::Begin } else { IfEmpty::Wait }
     }
 
-    /// Returns the other voters and learners that have an archive, or do not answer.
-    pub(super) async fn readers(&self) -> Vec<Reader> {
+    /// Returns this node, and the other voters and learners that have an archive or do not answer.
+    pub(super) async fn readers(&self, store: &Store) -> Vec<Reader> {
         let own = self.raft.identity().node().0;
         let status = self.raft.status();
         let mut readers = Vec::new();
@@ -63,6 +63,8 @@ impl Fellows<'_> {
                 None => Some(Reader { node, manifest: None, has_pointers: true }),
             });
         }
+        let manifest = store.manifest_id().map(|id| (id.folder(), id.number));
+        readers.push(Reader { node: own, manifest, has_pointers: store.has_pointers() });
         readers
     }
 

@@ -8,7 +8,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use anabranch_core::{Context, Origin, Seq, Stamp};
+use bytes::Bytes;
 
+use super::upload::append;
 use crate::disk::OpenMode;
 use crate::index::{Home, Remote};
 use crate::store::manifest::Part;
@@ -33,6 +35,14 @@ fn needed(archived: &[Part], summarized: &[Range<u64>], most: usize) -> BTreeSet
     let held = archived.last().map(|last| last.end.held()).unwrap_or_default();
     let last_ones = held.iter().map(|(origin, seq)| place_of(archived, origin, seq));
     gaps.into_iter().flatten().rev().take(most).chain(last_ones).collect()
+}
+
+/// Returns the parts whose index files a node needs before it switches to them.
+pub(super) fn needed_before_switch<'a>(
+    archived: &'a [Part],
+    summarized: &[Range<u64>],
+) -> impl Iterator<Item = &'a Part> + use<'a> {
+    needed(archived, summarized, AHEAD_MAX).into_iter().map(|nth| &archived[nth])
 }
 
 /// Returns the number of parts before the one with an event.
@@ -98,7 +108,7 @@ impl Store {
 
     /// Returns those of the next archived parts whose index files must be downloaded before the switch.
     pub(super) fn lacking_index(&self, archived: &[Part], summarized: &[Range<u64>]) -> Vec<Part> {
-        let needed = needed(archived, summarized, AHEAD_MAX).into_iter().map(|nth| &archived[nth]);
+        let needed = needed_before_switch(archived, summarized);
         needed.filter(|part| !self.has_index_copy(part)).cloned().collect()
     }
 
@@ -148,7 +158,18 @@ impl Store {
         Ok(true)
     }
 
-    fn has_index_copy(&self, part: &Part) -> bool {
+    /// Returns the copy of a part's index file, if the object is lost and there is one.
+    pub(super) fn index_of_lost(&self, part: &Part) -> Option<Bytes> {
+        let is_missing = || self.look_for(part).is_err_and(|error| error.is_lost_object());
+        if !self.is_lost(part) && !is_missing() {
+            return None;
+        }
+        let mut content = Vec::new();
+        let path = self.home_of(part).path(part.entries().start);
+        append(&*self.shared.disk, &path, &mut content).ok().map(|()| content.into())
+    }
+
+    pub(super) fn has_index_copy(&self, part: &Part) -> bool {
         let path = self.home_of(part).path(part.entries().start);
         self.shared.disk.open(&path, OpenMode::Read).is_ok()
     }

@@ -9,8 +9,9 @@ use anabranch_core::codec::{DecodeError, Put, Reader};
 use bytes::Bytes;
 
 use super::Sharing;
+use super::index::needed_before_switch;
 use crate::disk::OpenMode;
-use crate::index::{Frontier, Summary, summary_name};
+use crate::index::{Frontier, Summary, file_name, summary_name};
 use crate::store::manifest::{Archived, Part, decode_parts, encode_parts};
 use crate::store::snapshot::failed;
 use crate::store::{Commands, SnapshotWriter, Store, StoreError};
@@ -18,12 +19,32 @@ use crate::store::{Commands, SnapshotWriter, Store, StoreError};
 /// Most bytes of a summary in one piece.
 const PIECE_BYTES: u64 = if cfg!(test) { 300 } else { 1 << 20 };
 
-/// Yields the summaries of a snapshot in pieces, for [`SnapshotWriter::take_summary`]. Later merges do not disturb it.
+/// Yields the summaries of a snapshot in pieces, for [`SnapshotWriter::take_summary`]. Later merges do not disturb it. The
+/// index files that the other node could not download follow them, each with an empty range of entries.
 #[derive(Default)]
 pub struct Summaries {
     left: VecDeque<Arc<Summary>>,
     /// Next byte of the first one.
     offset: u64,
+    /// Parts whose index files the other node needs, and that are not looked for yet.
+    needed: Vec<(Store, Part)>,
+    /// The first entry of a lost part, and the rest of its index file.
+    index: Option<(u64, Bytes)>,
+}
+
+impl Summaries {
+    fn next_of_index(&mut self) -> Option<Bytes> {
+        while self.index.as_ref().is_none_or(|(_, rest)| rest.is_empty()) {
+            let (store, part) = self.needed.pop()?;
+            self.index = store.index_of_lost(&part).map(|file| (part.entries().start, file));
+            self.offset = 0;
+        }
+        let (first, rest) = self.index.as_mut()?;
+        let bytes = rest.split_to(rest.len().min(PIECE_BYTES as usize));
+        let piece = piece(&(*first..*first), self.offset, &bytes);
+        self.offset += bytes.len() as u64;
+        Some(piece)
+    }
 }
 
 impl Iterator for Summaries {
@@ -31,21 +52,25 @@ impl Iterator for Summaries {
 
     fn next(&mut self) -> Option<Bytes> {
         loop {
-            let summary = self.left.front()?;
+            let Some(summary) = self.left.front() else { return self.next_of_index() };
             let range = self.offset..summary.bytes.min(self.offset + PIECE_BYTES);
             // The other node makes a summary again if it cannot open it.
             if let Some(bytes) = summary.read(range.clone()).ok().filter(|it| !it.is_empty()) {
-                let mut piece = Vec::new();
-                put_range(&summary.entries(), &mut piece);
-                piece.put_varint(range.start);
-                piece.put(&bytes);
                 self.offset = range.end;
-                return Some(piece.into());
+                return Some(piece(&summary.entries(), range.start, &bytes));
             }
             self.left.pop_front();
             self.offset = 0;
         }
     }
+}
+
+fn piece(entries: &Range<u64>, offset: u64, bytes: &[u8]) -> Bytes {
+    let mut piece = Vec::new();
+    put_range(entries, &mut piece);
+    piece.put_varint(offset);
+    piece.put(bytes);
+    piece.into()
 }
 
 fn put_range(entries: &Range<u64>, out: &mut Vec<u8>) {
@@ -75,8 +100,11 @@ impl Store {
         let (head, purged) = (manifest.archived.as_ref()?, &parts.snapshot()?.purged);
         let mut out = describe(head, purged, manifest.archived_parts());
         let summaries = parts.kept()?.index.all_summaries();
-        summaries.iter().for_each(|summary| put_range(&summary.entries(), &mut out));
-        Some((out.into(), Summaries { left: summaries.into(), offset: 0 }))
+        let summarized = Vec::from_iter(summaries.iter().map(|summary| summary.entries()));
+        summarized.iter().for_each(|entries| put_range(entries, &mut out));
+        let needed = needed_before_switch(manifest.archived_parts(), &summarized);
+        let needed = needed.map(|part| (self.clone(), part.clone())).collect();
+        Some((out.into(), Summaries { left: summaries.into(), needed, ..Summaries::default() }))
     }
 
     /// Does the same as [`commands`](Self::commands), without those of the parts in the archive.
@@ -134,7 +162,9 @@ impl SnapshotWriter {
         let mut write = || {
             let entries = read_range(&mut reader).map_err(std::io::Error::other)?;
             let offset = reader.varint("place in a summary").map_err(std::io::Error::other)?;
-            let path = self.draft.dir().join(summary_name(&entries));
+            let name =
+                if entries.is_empty() { file_name(entries.start) } else { summary_name(&entries) };
+            let path = self.draft.dir().join(name);
             let file = self.draft.store.shared.disk.open(&path, OpenMode::ReadWrite)?;
             file.write_all_at(offset, &[&reader.rest()])?;
             file.sync()

@@ -5,9 +5,12 @@
 //! [removes](sweep) the objects that no node reads any more.
 
 mod copy;
+mod earlier;
 mod first;
+mod grace;
 mod index;
 mod join;
+mod lost;
 mod offload;
 mod published;
 mod sweep;
@@ -91,6 +94,14 @@ pub enum ArchiveError {
         /// Name of the object that says so.
         object: String,
     },
+    /// An operator has to remove a folder that the region has left.
+    #[error(
+        "the unused directory {folder} keeps its deleted events; run `anabranch archive prune`"
+    )]
+    Unused {
+        /// Name of the first such folder.
+        folder: String,
+    },
 }
 
 /// The newest manifest of a log, as far as a node can tell.
@@ -130,6 +141,8 @@ pub struct Archiver {
     swept: sweep::Progress,
     /// Entry from which the next objects are looked for.
     patrolled: u64,
+    /// Folder of the branch for which no earlier one was found.
+    alone: Option<String>,
 }
 
 impl Store {
@@ -143,6 +156,7 @@ impl Store {
             waiting: Vec::new(),
             swept: sweep::Progress::default(),
             patrolled: 0,
+            alone: None,
         })
     }
 

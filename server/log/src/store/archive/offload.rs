@@ -174,7 +174,10 @@ impl SnapshotWriter {
         let store = &self.draft.store;
         let next = left.iter().take(READ_AHEAD).filter_map(|next| store.home_of(next).remote);
         next.for_each(|remote| remote.expect());
-        store.home_of(&part).download(part.entries().start)?;
+        // The giver of a snapshot sends those of lost objects.
+        if !store.has_index_copy(&part) {
+            store.home_of(&part).download(part.entries().start)?;
+        }
         Ok(true)
     }
 

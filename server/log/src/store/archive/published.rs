@@ -55,6 +55,12 @@ impl Published {
         &self.parts[self.parts.len() - 1].end
     }
 
+    /// Returns true if none of its parts lies in the folder of an earlier branch or incarnation.
+    pub fn has_only_own_objects(&self) -> bool {
+        let mut objects = self.parts.iter().filter_map(|part| part.object.as_ref());
+        objects.all(|object| object.first_in.has_branch_of(self.id()))
+    }
+
     /// Returns true if it has the object of a part.
     pub(super) fn names(&self, part: &Part) -> bool {
         let start = |part: &Part| part.positions().start;

@@ -2,6 +2,7 @@
 
 mod first;
 mod index;
+mod lost;
 mod model;
 mod node;
 

@@ -186,7 +186,8 @@ impl SnapshotWriter {
     }
 }
 
-fn append(disk: &dyn Disk, path: &Path, content: &mut Vec<u8>) -> io::Result<()> {
+/// Adds the bytes of a file to `content`.
+pub(super) fn append(disk: &dyn Disk, path: &Path, content: &mut Vec<u8>) -> io::Result<()> {
     let file = disk.open(path, OpenMode::Read)?;
     let start = content.len();
     content.resize(start + file.len()? as usize, 0);

@@ -44,6 +44,11 @@ impl Store {
         self.try_part(part, PartObject::check)
     }
 
+    /// Checks that the object of a part is there.
+    pub(super) fn look_for(&self, part: &Part) -> Result<(), ReadError> {
+        self.try_part(part, PartObject::look_for)
+    }
+
     /// Removes the cached pages of replaced parts. They may have deleted payloads.
     pub(in crate::store) fn forget_replaced(&self) {
         let Some(archive) = self.shared.live.log.archive() else { return };

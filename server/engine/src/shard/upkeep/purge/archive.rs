@@ -2,7 +2,10 @@
 //!
 //! Every node follows the newest manifest. The leader also removes replaced objects, and publishes the next manifest.
 
-use std::collections::BTreeSet;
+mod lost;
+mod sweep;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +14,7 @@ use anabranch_core::format::Feature;
 use anabranch_core::retention::Deleted;
 use anabranch_core::{Context, Origin, Stamp};
 use anabranch_log::store::{
-    ArchiveError, Archiver, Boundary, Found, Obstacle, Part, Published, Reader, Urgency,
+    ArchiveError, Archiver, Boundary, Found, Obstacle, Part, Published, Urgency,
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -22,6 +25,7 @@ use super::ripe::may_purge;
 use super::survey::unsampled;
 use super::{CATCH_UP_WITHIN, Purging, Skipped};
 use crate::shard::ArchiveTimes;
+use crate::shard::lost_parts::Remedy;
 use crate::shard::machine::Checkpointer;
 use crate::shard::upkeep::fellows::{Fellows, IfEmpty};
 
@@ -64,7 +68,8 @@ impl Purging {
     /// Returns true if there is more work at once.
     pub(super) async fn archive_turn(&mut self, archive: &Archive, waste: Waste) -> bool {
         let is_behind = std::mem::take(&mut self.progress.is_behind);
-        let problem = match self.try_archive_turn(archive, waste, is_behind).await {
+        let remedies = self.machine.state.lost_parts.take();
+        let problem = match self.try_archive_turn(archive, waste, remedies, is_behind).await {
             Ok(has_more) => {
                 self.progress.is_behind = has_more;
                 self.machine.state.set_archive_problem(None);
@@ -80,7 +85,9 @@ impl Purging {
                 return false;
             }
             Err(Skipped::Archive(
-                error @ (ArchiveError::StillRead { .. } | ArchiveError::Forked { .. }),
+                error @ (ArchiveError::StillRead { .. }
+                | ArchiveError::Forked { .. }
+                | ArchiveError::Unused { .. }),
             )) => {
                 format!("removes no replaced objects from the archive: {error}")
             }
@@ -95,6 +102,7 @@ impl Purging {
         &mut self,
         archive: &Archive,
         waste: Waste,
+        remedies: BTreeMap<u128, Remedy>,
         is_behind: bool,
     ) -> Result<bool, Skipped> {
         let state = Arc::clone(&self.machine.state);
@@ -129,13 +137,14 @@ impl Purging {
         }
         // A failure here must not keep the disk from being freed.
         let swept = self.sweep(archive, &found).await;
-        let has_published =
-            standing != Standing::Waits && self.publish(archive, found, waste).await?;
+        let has_published = standing != Standing::Waits
+            && (self.replace_lost(archive, &found, remedies).await?
+                || self.publish(archive, found, waste).await?);
         if has_published {
             let found = self.look(archive, &life).await?;
             self.follow(archive, found.newest.as_ref()).await?;
         }
-        Ok(swept? || has_published)
+        Ok(has_published || swept?)
     }
 
     /// Lets the archiver work. That may wait for the object store.
@@ -197,6 +206,10 @@ impl Purging {
             {
                 return Ok(false);
             }
+            tracing::warn!(
+                "the archive has manifests of another history, because this region's disks were copied or rolled \
+                 back; the region copies its parts into a new directory"
+            );
         }
         let found = found.clone();
         self.ask(archive, move |archiver| archiver.leave_branches(&found)).await?;
@@ -299,26 +312,6 @@ impl Purging {
             Ok(ends)
         })
         .await
-    }
-
-    /// Removes objects. Returns true if more can go at once.
-    async fn sweep(&mut self, archive: &Archive, found: &Found) -> Result<bool, Skipped> {
-        let Some((newest, now_ms)) = found.newest.clone().zip(self.clock.unix_ms()) else {
-            return Ok(false);
-        };
-        let before_ms = now_ms.saturating_sub(archive.times.grace.as_millis() as u64);
-        if !archive.archiver.lock().needs_sweep(&newest, before_ms) {
-            return Ok(false);
-        }
-        let mut readers = self.fellows().readers().await;
-        let store = self.machine.state.store();
-        readers.push(Reader {
-            node: self.raft.identity().node().0,
-            manifest: store.manifest_id().map(|id| (id.folder(), id.number)),
-            has_pointers: store.has_pointers(),
-        });
-        self.ask(archive, move |archiver| archiver.sweep(&newest, &readers, before_ms, now_ms))
-            .await
     }
 
     /// Writes the parts that are due, and the next manifest. Returns false if none was due.

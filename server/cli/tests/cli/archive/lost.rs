@@ -1,0 +1,153 @@
+//! An object that the archive has lost.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anabranch_client::event;
+use anabranch_server::config::Span;
+use futures_util::future::join_all;
+
+use super::holds;
+use super::shared::{files_in, fill, has_moved, tier};
+use crate::backup::{begins_with, destroy};
+use crate::groups::client;
+use crate::lifecycle::{at, refused, try_at};
+use crate::region::{Region, eventually, one_region, two_regions};
+
+fn object_with(archive: &Path, text: &str) -> PathBuf {
+    files_in(&archive.join("eu")).into_iter().find(|file| holds(file, text)).unwrap()
+}
+
+fn name_of(archive: &Path, object: &Path) -> String {
+    object.strip_prefix(archive).unwrap().display().to_string()
+}
+
+#[tokio::test]
+async fn the_leader_writes_it_again_from_the_backup() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    let place = dir.path().join("backups");
+    std::fs::create_dir(&place).unwrap();
+    eu.configure(&format!("backup = {{ to = {place:?}, every = \"1s\", keep = \"2s\" }}"));
+    eu.start();
+    fill(&eu, &["first", "second", "third", "newer", "newest"]).await;
+    eventually("the backup has the parts", || holds(&place.join("eu/parts"), "third!"));
+    let events = at(&eu, "read --all");
+    eu.stop();
+    std::fs::remove_file(object_with(&archive, "first!")).unwrap();
+    std::fs::write(object_with(&archive, "third!"), "not the object").unwrap();
+    eu.start();
+    eventually("the archive is whole", || try_at(&eu, "archive verify").is_ok());
+    begins_with(&eu, "regional", &events);
+    eventually("nothing is reported", || !at(&eu, "status").contains("from the archive"));
+}
+
+#[tokio::test]
+async fn a_node_joins_without_it_and_an_operator_gives_its_events_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes: [Region; 4] = Region::nodes(dir.path());
+    let [archive, ..] = nodes.each_ref().map(|node| tier(node, dir.path(), |_| ()));
+    nodes[..3].iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
+    fill(&nodes[0], &["first", "second", "third", "newer", "newest"]).await;
+    for node in &nodes[..3] {
+        eventually("the old events have moved", || has_moved(node, "third!"));
+    }
+    let lost = object_with(&archive, "third!");
+    let content = anabranch_log::compressed::expand(std::fs::read(&lost).unwrap());
+    let is_lost = |stream: &str| String::from_utf8_lossy(&content).contains(stream);
+    let streams = ["first-1", "second-1", "third-1", "newer-1", "newest-1"];
+    let read = |node: &Region, order: &str| at(node, &format!("read --all --order {order}"));
+    let rest = |events: String| {
+        let is_kept = |line: &&str| !streams.iter().any(|it| line.contains(it) && is_lost(it));
+        Vec::from_iter(events.lines().filter(is_kept).map(str::to_owned))
+    };
+    let before = ["regional", "global"].map(|order| rest(read(&nodes[0], order)));
+    let give_up = format!("archive give-up {}", name_of(&archive, &lost));
+    refused(&nodes[0], &give_up, "the object is whole");
+    refused(&nodes[0], "archive give-up eu/other", "has no part eu/other");
+
+    std::fs::remove_file(lost).unwrap();
+    nodes[3].spawn(crate::anabranch::<&str>([]));
+    eventually("node 4 votes", || try_at(&nodes[0], "members --voters 1,2,3,4").is_ok());
+    assert!(at(&nodes[0], &give_up).contains("add --yes"));
+    refused(&nodes[0], "archive verify", "it is missing");
+    assert!(at(&nodes[0], &format!("{give_up} --yes")).contains("are given up"));
+    for (id, node) in (1..).zip(&nodes) {
+        let verify = format!("archive verify --from-node {id}");
+        eventually("the node has switched", || try_at(node, &verify).is_ok());
+    }
+    nodes[3].kill();
+    nodes[3].spawn(crate::anabranch::<&str>([]));
+    eventually("it serves", || try_at(&nodes[3], "health").is_ok());
+    for (order, before) in ["regional", "global"].into_iter().zip(&before) {
+        assert_eq!(&Vec::from_iter(read(&nodes[3], order).lines().map(str::to_owned)), before);
+    }
+    assert!(!at(&nodes[0], "read --stream third-1").contains("third!"));
+    fill(&nodes[0], &["third"]).await;
+    assert_eq!(at(&nodes[0], "read --stream third-1").matches("third-1").count(), 120);
+}
+
+#[tokio::test]
+async fn a_backup_after_giving_up_can_be_restored() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    eu.start();
+    fill(&eu, &["first", "second", "third", "newer", "newest"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "third!"));
+    let lost = object_with(&archive, "first!");
+    std::fs::remove_file(&lost).unwrap();
+    at(&eu, &format!("archive give-up {} --yes", name_of(&archive, &lost)));
+    let (events, backup) = (at(&eu, "read --all"), dir.path().join("backup"));
+    assert!(!events.contains("first-1") && events.contains("newest-1"));
+    at(&eu, &format!("backup create {}", backup.display()));
+    destroy(&mut eu);
+    at(&eu, &format!("restore {} --as installation", backup.display()));
+    eu.start();
+    begins_with(&eu, "regional", &events);
+}
+
+#[tokio::test]
+async fn events_that_another_region_may_hold_are_not_given_up() {
+    let (dir, [mut eu, _us]) = two_regions();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    eu.start();
+    fill(&eu, &["first", "second", "newer", "newest"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    let lost = object_with(&archive, "first!");
+    std::fs::remove_file(&lost).unwrap();
+    let give_up = format!("archive give-up {} --yes", name_of(&archive, &lost));
+    refused(&eu, &give_up, "`anabranch regions rebuild`");
+}
+
+#[tokio::test]
+async fn reads_that_wait_for_an_object_leave_their_turns_to_a_read_of_recent_events() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |it| it.log.purge_after = Span::millis(3_600_000));
+    eu.start();
+    fill(&eu, &["first", "second", "newer", "newest"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eu.stop();
+    // Nobody writes into this pipe, so the node waits for it as for a store that does not answer.
+    let silent = object_with(&archive, "first!");
+    std::fs::remove_file(&silent).unwrap();
+    assert!(Command::new("mkfifo").arg(&silent).status().unwrap().success());
+    eu.start();
+    let client = client("eu", &eu);
+    client.append("hot-1", event("Noted")).await.unwrap();
+    let cold = join_all((0..20).map(|_| client.read_stream("first-1").collect()));
+    let hot = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let read = client.read_stream("hot-1").collect();
+        // The cold reads give up after twice as long.
+        tokio::time::timeout(Duration::from_secs(5), read).await.expect("the read has a turn")
+    };
+    tokio::select! {
+        _ = cold => panic!("the archive has answered"),
+        hot = hot => assert_eq!(hot.unwrap().len(), 1),
+    }
+}

@@ -1,0 +1,131 @@
+//! Remedies for the lost objects of the archive. They wait here for the leader's next turn (ADR 0051).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+
+use anabranch_core::{Command, Region};
+use anabranch_log::store::{Part, commands_in_copy};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::Shard;
+use super::snapshot::{Chunk, SnapshotError};
+
+/// The replacement of a lost part.
+pub(super) enum Remedy {
+    /// Its own commands, from the backup.
+    Copy(Vec<Command>),
+    /// A gap, because an operator has given its events up.
+    Gap(Command),
+}
+
+/// What a node knows of its lost parts, by the ids of their objects.
+#[derive(Default)]
+pub(super) struct LostParts {
+    remedies: Mutex<BTreeMap<u128, Remedy>>,
+    not_in_backup: Mutex<BTreeSet<u128>>,
+    /// Notified of each new remedy.
+    pub(super) added: Notify,
+}
+
+impl LostParts {
+    fn add(&self, id: u128, remedy: Remedy) {
+        self.remedies.lock().insert(id, remedy);
+        self.added.notify_one();
+    }
+
+    pub(super) fn has_remedies(&self) -> bool {
+        !self.remedies.lock().is_empty()
+    }
+
+    pub(super) fn take(&self) -> BTreeMap<u128, Remedy> {
+        std::mem::take(&mut self.remedies.lock())
+    }
+}
+
+/// Reason why the events of an object are not given up.
+#[derive(Debug, thiserror::Error)]
+pub enum GiveUpError {
+    /// The name is wrong, or the part has been replaced.
+    #[error("the log has no part of that name; `anabranch archive verify` lists the lost ones")]
+    Unknown,
+    /// The object may still be whole.
+    #[error("the archive does not tell whether the object is lost: {0}")]
+    Unreachable(#[from] io::Error),
+    /// Nothing is lost.
+    #[error("the object is whole")]
+    Whole,
+    /// The leader has yet to find that the backup lacks it.
+    #[error("the backup may have a copy, which the leader then puts back; see `anabranch status`")]
+    MayBeInBackup,
+    /// The regions would end with different histories.
+    #[error(
+        "the installation has or had other regions. Run `anabranch regions rebuild` to get the events from them; if they \
+         lack them too, `anabranch salvage` saves the rest"
+    )]
+    OtherRegions,
+    /// Later events would get other places in the global order.
+    #[error(
+        "its events interleave with those of another shard or incarnation; `anabranch salvage` saves the rest"
+    )]
+    Interleaved,
+}
+
+impl Shard {
+    /// Returns the ids of the lost objects whose copies this node could use now.
+    pub fn wanted_copies(&self) -> Vec<u128> {
+        if !self.raft().leadership().borrow().ready || self.state().lost_parts.has_remedies() {
+            return Vec::new();
+        }
+        self.state().store().lost_parts().iter().filter_map(Part::object_id).collect()
+    }
+
+    /// Takes the backup's chunk for a lost object, or the news that the backup has none.
+    ///
+    /// # Errors
+    /// The chunk is damaged.
+    pub fn offer_copy(&self, id: u128, chunk: Option<Bytes>) -> Result<(), SnapshotError> {
+        let lost = &self.state().lost_parts;
+        match chunk.map(Chunk::decode).transpose()? {
+            Some((_, Chunk::Part(copy))) => lost.add(id, Remedy::Copy(commands_in_copy(copy)?)),
+            Some(_) => return Err(SnapshotError::Invalid { what: "the chunk has no part" }),
+            None => drop(lost.not_in_backup.lock().insert(id)),
+        }
+        Ok(())
+    }
+
+    /// Gives the events of a lost object up, unless this is a dry run. Returns their positions. Waits for the archive.
+    ///
+    /// # Errors
+    /// [`GiveUpError`].
+    pub fn give_up(&self, object: &str, is_dry_run: bool) -> Result<Range<u64>, GiveUpError> {
+        let (state, config) = (self.state(), &self.inner.machine.config);
+        let mut parts = state.store().archived_parts().into_iter();
+        let part = parts.find(|part| part.object_name().is_some_and(|name| name == object));
+        let (id, part) =
+            part.and_then(|it| Some((it.object_id()?, it))).ok_or(GiveUpError::Unknown)?;
+        if !state.store().is_gone(&part)? {
+            return Err(GiveUpError::Whole);
+        }
+        if config.has_backup && !state.lost_parts.not_in_backup.lock().contains(&id) {
+            return Err(GiveUpError::MayBeInBackup);
+        }
+        if !state.region(is_alone) {
+            return Err(GiveUpError::OtherRegions);
+        }
+        let gap = part.as_gap().filter(|_| config.shards == 1).ok_or(GiveUpError::Interleaved)?;
+        if !is_dry_run {
+            state.lost_parts.add(id, Remedy::Gap(gap));
+        }
+        Ok(part.positions())
+    }
+}
+
+/// Returns true if no other region has written an event, or could.
+fn is_alone(region: &Region) -> bool {
+    let own = region.origin().map(|own| &own.region);
+    let written = region.frontier().iter().map(|(origin, _)| &origin.region);
+    written.chain(region.writers()).all(|name| Some(name) == own)
+}

@@ -1,0 +1,57 @@
+//! Fetches the backup's copies of the objects that the archive has lost.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anabranch_backup::Copies;
+use anyhow::Result;
+use tokio::time::{Instant, sleep};
+
+use super::source::Sources;
+use crate::config::Backup;
+use crate::env::blocking;
+use crate::shard::Shard;
+
+/// Time between two looks at what the shards have lost. A look asks no store.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Bytes of chunks at which a shard has enough for one manifest. It holds them in memory.
+const BATCH_BYTES: usize = 16 << 20;
+
+/// Runs for ever. Each object is tried once in `backup.every`.
+pub(super) async fn fetch_lost(sources: &Sources, settings: &Backup) {
+    let mut tried = BTreeMap::<u128, Instant>::new();
+    loop {
+        sleep(LOOK_EVERY).await;
+        tried.retain(|_, at| at.elapsed() < settings.every.0);
+        for shard in &sources.shards {
+            let mut wanted = shard.wanted_copies();
+            wanted.retain(|id| !tried.contains_key(id));
+            if wanted.is_empty() {
+                continue;
+            }
+            let count = fetch(sources, settings, shard, &wanted).await.unwrap_or_else(|error| {
+                let error = format!("{error:#}");
+                tracing::warn!(error, "could not read a lost object's copy from the backup");
+                wanted.len()
+            });
+            tried.extend(wanted[..count].iter().map(|id| (*id, Instant::now())));
+        }
+    }
+}
+
+/// Gives a shard one batch. Returns the number of objects in it.
+async fn fetch(sources: &Sources, settings: &Backup, shard: &Shard, ids: &[u128]) -> Result<usize> {
+    let copies = Copies::list(&sources.place(&settings.to)?).await?;
+    let (mut chunks, mut bytes) = (Vec::new(), 0);
+    for id in ids {
+        let chunk = copies.read(*id).await?;
+        bytes += chunk.as_ref().map_or(0, |chunk| chunk.len());
+        chunks.push((*id, chunk));
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    let (shard, count) = (shard.clone(), chunks.len());
+    blocking(move || chunks.into_iter().try_for_each(|(id, it)| shard.offer_copy(id, it))).await?;
+    Ok(count)
+}
