@@ -38,6 +38,10 @@ deny:
 doc:
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items
 
+# Builds the manual as a site with search, in target/site. Broken links are errors.
+site:
+    scripts/site.sh
+
 # Runs all tests.
 test: test-quick test-slow
 
