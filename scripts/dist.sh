@@ -3,7 +3,7 @@
 #
 #     scripts/dist.sh [server] [python] [npm] [rust]      all of them by default
 #
-# Needs Rust, Python 3 with pip, and Node.js with npm. Builds the server, unless $ANABRANCH names a binary.
+# Needs Rust, Python 3.11 with pip, and Node.js with npm. Builds the server, unless $ANABRANCH names a binary.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -19,6 +19,8 @@ pack_server() {
     mkdir -p "$work/$name/completions"
     cp "$binary" "$work/$name/anabranch"
     cp -R README.md CHANGELOG.md SECURITY.md docs "$work/$name"
+    scripts/site.sh
+    cp -R target/site "$work/$name"
     scripts/notices.sh "$work/$name"
     "$binary" completions bash >"$work/$name/completions/anabranch.bash"
     "$binary" completions zsh >"$work/$name/completions/_anabranch"

@@ -54,6 +54,7 @@ use_server() {
 part_server() {
     unpack_server
     cmp "$root/LICENSE" "$server/LICENSE"
+    grep -q Tutorial "$server/site/index.html"
     for words in '^openraft ' 'Tokio Contributors' 'Meta Platforms'; do grep -q "$words" "$server/THIRD-PARTY-NOTICES.txt"; done
     bash -c '. "$0"; COMP_WORDS=(anabranch append --exp) COMP_CWORD=2
         _anabranch anabranch --exp append; echo "${COMPREPLY[@]}"' "$server/completions/anabranch.bash" | grep -e --expect
