@@ -136,8 +136,8 @@ compose-drill: checked
 helm: checked
     scripts/helm.sh
 
-# Checks the alerts with their tests, and the dashboards.
-alerts:
+# Checks the alerts and the dashboards: with their tests, and on a scrape of real nodes.
+alerts: checked
     scripts/alerts.sh
 
 # Breaks a region, and checks that the commands of the runbooks answer as their pages say.
