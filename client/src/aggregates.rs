@@ -48,7 +48,7 @@ pub struct Aggregate {
     pub value: Map<String, Json>,
     /// Number of the stream's events that were processed, including bad ones.
     pub events: u64,
-    /// Number of events that the merged fields leave out, because the definition does not fit them.
+    /// Number of events on which a statement or operation of a merged field has failed.
     pub bad_events: u64,
     /// Counts for the ordered fields, if the definition has any.
     pub ordered: Option<OrderedCounts>,
@@ -64,11 +64,11 @@ pub struct Aggregate {
 pub struct OrderedCounts {
     /// Number of the stream's final events. No event can come before them any more.
     pub settled_events: u64,
-    /// Number of final events that were left out because they are bad.
+    /// Number of final events that are bad.
     pub settled_bad_events: u64,
     /// Number of final events, and of all later ones that the node holds.
     pub tentative_events: u64,
-    /// Number of these events that were left out because they are bad.
+    /// Number of these events that are bad.
     pub tentative_bad_events: u64,
 }
 
@@ -238,7 +238,20 @@ impl AggregateRef {
         Operate::new(self.client.clone(), self.stream.clone(), operations)
     }
 
+    /// Returns false if the stream has no events, or if all are deleted, expired or forgotten. A query leaves out such
+    /// aggregates.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn exists(&self) -> Result<bool, ReadError> {
+        Ok(!self.wire(false).await?.absent)
+    }
+
     async fn ask(&self, is_final: bool) -> Result<ExactAggregate, ReadError> {
+        ExactAggregate::from_wire(self.wire(is_final).await?)
+    }
+
+    async fn wire(&self, is_final: bool) -> Result<v1::Aggregate, ReadError> {
         let client = &self.client;
         let mut request = self.request();
         request.r#final = is_final;
@@ -249,7 +262,7 @@ impl AggregateRef {
         let answer = client.ask(client.asking(true), ask).await;
         let wire = answer.map_err(|error| of_category(category(&self.stream), error))?;
         client.session().merge_answer(&wire.session_token)?;
-        ExactAggregate::from_wire(wire)
+        Ok(wire)
     }
 
     fn request(&self) -> v1::GetAggregateRequest {

@@ -695,6 +695,7 @@ components:
         version: {type: integer, minimum: 0}
         events: {type: integer, minimum: 0}
         bad_events: {type: integer, minimum: 0}
+        exists: {type: boolean, description: "False if the stream has no events, or only deleted ones."}
         session_token: {$ref: "#/components/schemas/Hex"}
     Aggregates:
       type: object

@@ -62,9 +62,9 @@ pub struct DefinitionStatus {
     pub of: u64,
     /// Number of processed events that belong to the category.
     pub events: u64,
-    /// Number of these events that were left out because they are bad.
+    /// Number of these events that are bad.
     pub bad_events: u64,
-    /// Last event that was left out, with the reason.
+    /// Last bad event, with the reason.
     pub last_bad_event: Option<String>,
     /// Progress of the ordered fields, if the definition has any.
     pub settled: Option<Settled>,
@@ -78,6 +78,8 @@ pub struct DefinitionReport {
     pub status: DefinitionStatus,
     /// Number of operations that were skipped, because this version lacks their fields.
     pub skipped_operations: u64,
+    /// Statements that one region has declared, and that the merge with a concurrent declaration has left out.
+    pub dropped_statements: Vec<String>,
 }
 
 /// Progress of ordered fields on a node.
@@ -87,9 +89,9 @@ pub struct Settled {
     pub position: u64,
     /// Number of processed events that belong to the category.
     pub events: u64,
-    /// Number of these events that were left out because they are bad.
+    /// Number of these events that are bad.
     pub bad_events: u64,
-    /// Last event that was left out, with the reason.
+    /// Last bad event, with the reason.
     pub last_bad_event: Option<String>,
 }
 
@@ -172,8 +174,9 @@ impl Client {
         let wire = self.ask(self.asking(false), ask).await?;
         let report = |status: v1::DefinitionStatus| {
             let skipped_operations = status.skipped_operations;
+            let dropped_statements = status.dropped_statements.clone();
             let status = DefinitionStatus::from_wire(status, wire.position)?;
-            Ok(DefinitionReport { status, skipped_operations })
+            Ok(DefinitionReport { status, skipped_operations, dropped_statements })
         };
         wire.definitions.into_iter().map(report).collect()
     }

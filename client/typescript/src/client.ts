@@ -596,11 +596,12 @@ function toEvent(wire: RecordedEvent__Output): Event {
   return read;
 }
 
-function toAggregate({ stream, version, value, events, badEvents }: Aggregate__Output, token: Buffer): ExactAggregate {
+function toAggregate(wire: Aggregate__Output, token: Buffer): ExactAggregate {
+  const { stream, version, value, events, badEvents, absent } = wire;
   const text = value.toString();
   const quoted = (part: string) => (part.startsWith('"') ? part : `"${part}"`);
   const get = () => JSON.parse(text.replace(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g, quoted));
-  const rounded = { stream, version, value: JSON.parse(text), events, badEvents, token };
+  const rounded = { stream, version, value: JSON.parse(text), events, badEvents, exists: !absent, token };
   // It is not enumerable, so that printing and comparing an aggregate show its value once.
   return Object.defineProperty(rounded, "exact", { get }) as typeof rounded & ExactAggregate;
 }

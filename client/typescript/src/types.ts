@@ -314,6 +314,8 @@ export interface Aggregate {
   events: number;
   /** Events that the definition does not fit. */
   badEvents: number;
+  /** False if the stream has no events, or only deleted ones. */
+  exists?: boolean;
   /** Events that the value includes, for `observed` of `Client.prepare`. */
   token: Uint8Array;
 }

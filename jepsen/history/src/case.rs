@@ -195,9 +195,12 @@ impl<'a> Case<'a> {
         if !read.regional.iter().any(|seen| seen.stream == stream && self.is_adopted(read, seen)) {
             return is_settled.then_some(first);
         }
-        // The other shards add versions and fields, but replace no statement of the first one.
+        // The other shards add versions and fields, but replace only those statements of the first one that it has not changed.
         let mut all = Declared::in_force(category, read.regional.iter());
-        all.sort_by_key(|declared| first.iter().rposition(|own| own == declared));
+        let history = Declared::all(category, read.regional.iter());
+        all.sort_by_key(|one| {
+            (one.changes_home(&history), first.iter().rposition(|own| own == one))
+        });
         all.dedup();
         is_settled.then_some(all)
     }

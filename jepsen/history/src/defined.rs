@@ -130,7 +130,7 @@ impl Declared {
 
     /// Computes the aggregates of the category, by stream, from the set of events alone.
     ///
-    /// `merged` are all declarations of this version, of which this one is the latest. `settled` has the
+    /// `merged` are all declarations of this version, of which this one is the last. `settled` has the
     /// position of each event that is final in the global order. `knew` tells if one event's region held another's.
     pub fn fold<'a>(
         self,
@@ -191,8 +191,25 @@ impl Declared {
         fields
     }
 
-    /// Returns the declarations of the highest version of a category, the latest last.
+    /// Returns the declarations of the highest version of a category. The statement about `home` comes from the last
+    /// one: the latest that has changed it, or else the latest.
     pub fn in_force<'a>(category: &str, seen: impl Iterator<Item = &'a Seen>) -> Vec<Self> {
+        let all = Self::all(category, seen);
+        let highest = all.last().map(|latest| latest.version);
+        let mut in_force =
+            Vec::from_iter(all.iter().copied().filter(|one| Some(one.version) == highest));
+        in_force.sort_by_key(|one| one.changes_home(&all));
+        in_force
+    }
+
+    /// Returns true if no declaration of the version before has the same statement about `home`. `all` are sorted by version.
+    pub fn changes_home(self, all: &[Self]) -> bool {
+        let previous = all.iter().map(|one| one.version).rfind(|version| *version < self.version);
+        !all.iter().any(|one| Some(one.version) == previous && one.home == self.home)
+    }
+
+    /// Returns the declarations of a category, by version and stamp.
+    pub fn all<'a>(category: &str, seen: impl Iterator<Item = &'a Seen>) -> Vec<Self> {
         let declared = seen.filter_map(|seen| {
             let Name { writer, op, .. } = Name::of(seen.id);
             let declared = Self::of(writer, op).filter(|declared| declared.category == category)?;
@@ -204,8 +221,7 @@ impl Declared {
         });
         let mut all: Vec<_> = declared.collect();
         all.sort();
-        let highest = all.last().map(|latest| latest.0);
-        all.into_iter().filter(|one| Some(one.0) == highest).map(|one| one.3).collect()
+        all.into_iter().map(|one| one.3).collect()
     }
 }
 

@@ -14,7 +14,7 @@ use std::fmt;
 use std::ops::Index;
 
 pub use number::{BadNumber, Number, SUM_PLACES};
-pub use read::{compact, is_unicode};
+pub use read::{Unfit, compact, is_unicode, vet};
 
 /// Members of an object, sorted by name.
 pub type Map = BTreeMap<String, Json>;

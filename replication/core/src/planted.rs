@@ -207,6 +207,8 @@ bugs! {
     StableWhenHeldHere = "stable-when-held-here",
     /// Of two definitions with the same version, the one that arrived last applies (law 5).
     LastDefinitionCounts = "last-definition-counts",
+    /// An event loses to a concurrent event that has lost itself (law 5).
+    LosersBeatOthers = "losers-beat-others",
     /// An event that belongs before those already folded into ordered fields is folded after them
     /// (law 5).
     LateEventFoldedLast = "late-event-folded-last",

@@ -53,10 +53,7 @@ impl Service for Api {
         request: Request<v1::DefineRequest>,
     ) -> Result<Response<v1::DefineResponse>, Status> {
         let message = request.get_ref();
-        let json = serde_json::from_slice(&message.definition)
-            .map_err(|error| invalid("definition", &format!("is not valid JSON: {error}"), 0, 0))?;
-        let definition = Definition::from_json(&json)
-            .map_err(|error| invalid("definition", &error.to_string(), 0, 0))?;
+        let definition = defining::read(&message.definition)?;
         self.check(&request, &Verb::Declare.on(Streams::Category(definition.category.clone())))?;
         if let Some(feature) = definition.needs() {
             self.require(feature, "definition").await?;
@@ -64,6 +61,7 @@ impl Service for Api {
         self.check_residency_of(&definition)?;
         self.finish_defining(&request, &definition).await?;
         if !message.force {
+            self.check_statements(&request, &definition).await?;
             self.check_nothing_dropped(&request, &definition).await?;
         }
         in_each(self.shards_of_rules(), |shard| self.define_in(shard, &request, &definition)).await
@@ -123,6 +121,9 @@ impl Service for Api {
                 sum.events += status.tally.events;
                 sum.bad_events += status.tally.bad;
                 sum.skipped_operations += status.tally.skipped;
+                sum.dropped_statements.extend(status.dropped);
+                sum.dropped_statements.sort();
+                sum.dropped_statements.dedup();
                 note(&mut sum.last_bad_event, status.tally.last_bad);
                 if let Some(settled) = status.settled {
                     let sum = sum.settled.get_or_insert_default();
@@ -189,6 +190,7 @@ impl Service for Api {
                         told.value == now.value
                             && told.events == now.events
                             && told.version == now.version
+                            && told.absent == now.absent
                     };
                     match api.gateway.check_not_sealed().map_err(refusal_status).and(now) {
                         Ok(now) if told.as_ref().is_some_and(|told| same(told, &now)) => {}
@@ -270,7 +272,7 @@ impl Service for Api {
                 }
                 allowed?;
                 after = Some(shown.stream.clone());
-                if conditions.hold(&shown.tested) {
+                if shown.exists && conditions.hold(&shown.tested) {
                     let aggregate = wire(shown);
                     bytes += aggregate.value.len();
                     response.aggregates.push(aggregate);

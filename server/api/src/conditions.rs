@@ -1,7 +1,7 @@
 //! Conditions on the fields of aggregates.
 
-use anabranch_core::aggregate::{BadValue, Definition, Kind, Selection, Value};
-use anabranch_core::json::{Json, Map};
+use anabranch_core::aggregate::{BadValue, Definition, Kind, Selection, VALUE_BYTES, Value};
+use anabranch_core::json::{self, Json, Map};
 use anabranch_proto::convert::invalid;
 use anabranch_proto::v1;
 use anabranch_proto::v1::condition::Comparison;
@@ -62,6 +62,8 @@ impl Conditions {
                 }
                 comparison => comparison,
             };
+            json::vet(&condition.value, VALUE_BYTES, 0)
+                .map_err(|unfit| invalid(&path("value"), &unfit.to_string(), 0, 0))?;
             let json: Json = serde_json::from_slice(&condition.value).map_err(|error| {
                 invalid(&path("value"), &format!("is not valid JSON: {error}"), 0, 0)
             })?;

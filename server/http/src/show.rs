@@ -93,6 +93,7 @@ pub(crate) fn aggregate(aggregate: &v1::Aggregate) -> String {
         "version": aggregate.version,
         "events": aggregate.events,
         "bad_events": aggregate.bad_events,
+        "exists": !aggregate.absent,
         "session_token": to_hex(&aggregate.session_token),
     });
     with_member(&object, "value", &String::from_utf8_lossy(&aggregate.value))

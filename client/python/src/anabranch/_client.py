@@ -747,4 +747,5 @@ def _event(wire: events_pb2.RecordedEvent) -> Event:
 
 def _aggregate(wire: aggregates_pb2.Aggregate, token: bytes) -> Aggregate:
     text = wire.value.decode()
-    return Aggregate(wire.stream, wire.version, json.loads(text), wire.events, wire.bad_events, token, text)
+    value = json.loads(text)
+    return Aggregate(wire.stream, wire.version, value, wire.events, wire.bad_events, token, text, not wire.absent)

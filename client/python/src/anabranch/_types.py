@@ -231,6 +231,7 @@ class Aggregate:
     bad_events: int  # events that the definition does not fit
     token: bytes = field(compare=False)  # events that the value includes, for `observed` of `Client.prepare`
     _text: str = field(default="", compare=False, repr=False)
+    exists: bool = field(default=True, compare=False)  # false if the stream has no events, or only deleted ones
 
     @property
     def exact(self) -> dict[str, Any]:

@@ -67,10 +67,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
         );
         let streams: BTreeMap<&str, _> = aggregates.iter().map(|one| (&*one.stream, one)).collect();
         for stream in streams.keys().filter(|stream| !expected.contains_key(**stream)) {
-            // A deleted stream keeps an empty aggregate.
-            let is_deleted =
-                read.regional.iter().any(|seen| seen.stream == *stream && is_marker(&seen.kind));
-            verdict.check(is_deleted, || {
+            verdict.check(false, || {
                 Broken::new(format!("{node} serves an aggregate for {stream}, which has no events"))
             });
         }

@@ -91,8 +91,7 @@ fn check_shard(verdict: &mut Verdict, served: &Served, streams: &Streams<'_>) {
         });
         let requests: BTreeSet<u128> = events.iter().map(|event| event.request).collect();
         verdict.reach(RETRIED, (events.len() - requests.len()) as u64);
-        let lost = events.iter().filter(|event| policy.has_lost(event, events));
-        verdict.reach(IGNORED, lost.count() as u64);
+        verdict.reach(IGNORED, policy.losers(events).map_or(0, |lost| lost.len() as u64));
     }
 }
 

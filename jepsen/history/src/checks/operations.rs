@@ -84,7 +84,8 @@ pub(super) fn judge(
     events: &[Event],
     found: Option<&ServedAggregate>,
 ) -> Result<(), String> {
-    let found = found.ok_or("it is missing")?;
+    meaning::check_listing(definition, events, found.is_some())?;
+    let Some(found) = found else { return Ok(()) };
     if u64::from(found.version) != definition.version {
         return Err(format!("it has version {} instead of {}", found.version, definition.version));
     }

@@ -23,14 +23,44 @@ pub(super) struct Field {
 }
 
 impl Definition {
-    /// Merges the declarations of the highest version. Each field comes, with its statements, from the latest
-    /// one that has it. Returns `None` if there are no declarations.
+    /// Merges the declarations of the highest version. A region that has not touched a part takes nothing from one that
+    /// has changed it. Returns `None` if there are no declarations.
     pub fn in_force(declarations: &[Event]) -> Option<Self> {
         let version = |event: &Event| event.payload["version"].as_u64();
-        let highest = declarations.iter().map(version).max()?;
-        let mut same: Vec<_> = declarations.iter().filter(|one| version(one) == highest).collect();
-        same.sort_by_key(|event| event.rank());
-        Some(Self::merge(same.into_iter().map(|event| &event.payload)))
+        let mut all: Vec<_> = declarations.iter().collect();
+        all.sort_by_key(|event| (version(event), event.rank()));
+        let mut versions = all.chunk_by(|one, next| version(one) == version(next)).rev();
+        let read = |events: &[&Event]| {
+            Vec::from_iter(events.iter().map(|one| Self::merge([&one.payload])))
+        };
+        let highest = read(versions.next()?);
+        let previous = versions.next().map(read).unwrap_or_default();
+        let mut merged = Self::merge([]);
+        merged.version = highest[0].version;
+        let ignores_losers = |one: &Self| Some(one.ignores_losers);
+        merged.ignores_losers = changed_last(&highest, &previous, ignores_losers)?;
+        for name in highest.iter().flat_map(Self::names) {
+            let kind =
+                changed_last(&highest, &previous, |one| Some(one.fields.get(&name)?.kind.clone()))?;
+            let on =
+                |one: &Self| Some(one.fields.get(&name).filter(|it| it.kind == kind)?.on.clone());
+            let on = changed_last(&highest, &previous, on)?;
+            merged.fields.insert(name, Field { kind, on });
+        }
+        Some(merged)
+    }
+
+    /// Returns the aggregate of a stream without events.
+    pub(super) fn blank(&self) -> Json {
+        let blank = |kind: &str| match kind {
+            _ if kind.starts_with("map of") => json!({}),
+            _ if kind.starts_with("bounded") => json!({ "rights": {}, "value": 0 }),
+            "g-counter" | "pn-counter" => json!(0),
+            "max" | "min" | "lww-register" => Json::Null,
+            "flag" => json!(false),
+            _ => json!([]),
+        };
+        self.fields.iter().map(|(name, field)| (name.clone(), blank(&field.kind))).collect()
     }
 
     /// Returns the names of the fields.
@@ -38,7 +68,7 @@ impl Definition {
         self.fields.keys().cloned().collect()
     }
 
-    /// Merges declarations of one version, which are given as JSON, the latest last.
+    /// Merges declarations of one version that differ only in which fields they have.
     ///
     /// # Panics
     /// If a statement has another form than `field += 5`.
@@ -70,4 +100,14 @@ impl Definition {
         let all = self.fields.values().flat_map(|field| &field.on);
         all.filter(move |(on, _)| on == kind).map(|(_, operation)| operation)
     }
+}
+
+/// Returns a part as the latest declaration has it that has changed it, or else as the latest one has it.
+fn changed_last<T: PartialEq>(
+    highest: &[Definition],
+    previous: &[Definition],
+    part: impl Fn(&Definition) -> Option<T>,
+) -> Option<T> {
+    let old = Vec::from_iter(previous.iter().filter_map(&part));
+    highest.iter().filter_map(&part).max_by_key(|new| !old.contains(new))
 }

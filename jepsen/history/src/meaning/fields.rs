@@ -59,7 +59,7 @@ fn check_map(inner: &str, all: &All<'_, '_>, shown: &Json) -> Result<(), String>
             .copied()
             .partition(|one| one.verb == "remove-key" || one.json["key"].is_null());
         if inner.ends_with(", remove-wins") {
-            writes.retain(|write| removals.iter().all(|removal| write.held(removal)));
+            writes.retain(|write| removals.iter().all(|removal| write.held_request(removal)));
             under.clone_from(&writes);
         }
         let mut kept = writes.clone();

@@ -1,7 +1,7 @@
 //! The meaning of aggregates: the right value of each type, computed from the set of a stream's events and
 //! their causal order.
 //!
-//! Source: docs/model/aggregates.md. This model shares no code with the product. It reads the JSON of the events,
+//! Source: docs/model/aggregates.md. This model shares no code with the product, except for [`losers`]. It reads the JSON of the events,
 //! keeps no state, and does not know in which order the events arrived. Most rules have one form: an operation
 //! counts, unless an operation that takes it back was made by a region that held it.
 //!
@@ -11,6 +11,7 @@
 mod definition;
 mod fields;
 mod list;
+mod losers;
 mod rights;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub use definition::Definition;
+pub use losers::Policy;
 use serde_json::Value as Json;
 
 const OPERATIONS: &str = "$operations";
@@ -78,46 +80,6 @@ impl Event {
     }
 }
 
-/// Conflict policy of a category.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Policy {
-    /// No event loses.
-    KeepAll,
-    /// An event loses to a later concurrent event.
-    LastWriterWins,
-    /// An event loses to an earlier concurrent event.
-    FirstWriterWins,
-}
-
-impl Policy {
-    /// Returns the policy of the latest declaration of the highest version.
-    pub fn in_force(declarations: &[Event]) -> Self {
-        let latest =
-            declarations.iter().max_by_key(|one| (one.payload["version"].as_u64(), one.rank()));
-        match latest.and_then(|one| one.payload["policy"].as_str()) {
-            Some("last-writer-wins") => Self::LastWriterWins,
-            Some("first-writer-wins") => Self::FirstWriterWins,
-            _ => Self::KeepAll,
-        }
-    }
-
-    /// Returns true if one of `all` events of the stream beats this one. The copies of a retry win and lose together.
-    pub fn has_lost(self, event: &Event, all: &[Event]) -> bool {
-        let own = event.copies(all);
-        let is_apart = |copies: &Vec<&Event>| {
-            copies.iter().all(|copy| own.iter().all(|own| own.is_concurrent(copy)))
-        };
-        let rank = |copies: &Vec<&Event>| copies.iter().map(|copy| copy.rank()).min();
-        let concurrent = all.iter().filter(|other| other.is_concurrent(event));
-        let mut rivals = concurrent.map(|other| other.copies(all)).filter(is_apart);
-        match self {
-            Self::KeepAll => false,
-            Self::LastWriterWins => rivals.any(|rival| rank(&rival) > rank(&own)),
-            Self::FirstWriterWins => rivals.any(|rival| rank(&rival) < rank(&own)),
-        }
-    }
-}
-
 /// Compares an aggregate with the one that these events of its stream must give.
 ///
 /// # Errors
@@ -134,9 +96,10 @@ pub fn check(
         return Err(format!("the fields are {names:?} instead of {right:?}"));
     }
     let markers: Vec<&Event> = events.iter().filter(|one| MARKERS.contains(&&*one.kind)).collect();
+    let losers = if definition.ignores_losers { policy.losers(events)? } else { Vec::new() };
     let is_left_out = |event: &Event| {
         markers.iter().any(|marker| marker.held(event))
-            || (definition.ignores_losers && policy.has_lost(event, events))
+            || losers.iter().any(|loser| std::ptr::eq(*loser, event))
     };
     // Unlike a deletion of events, the end of a counter also covers concurrent operations.
     // Only the operations count that follow a longest chain of deletions.
@@ -161,6 +124,30 @@ pub fn check(
         fields::check(&field.kind, &own, &shown[name]).map_err(|why| format!("{name}: {why}"))?;
     }
     Ok(())
+}
+
+/// Checks that a query lists a stream exactly if it has an event that is not deleted, or rights that outlive a deletion.
+///
+/// # Errors
+/// A description of the mistake.
+pub fn check_listing(
+    definition: &Definition,
+    events: &[Event],
+    is_listed: bool,
+) -> Result<(), String> {
+    let (markers, others): (Vec<_>, Vec<_>) =
+        events.iter().partition(|one| MARKERS.contains(&&*one.kind));
+    let is_live = |event: &&Event| !markers.iter().any(|marker| marker.held(event));
+    let may_have_rights = others.iter().any(|event| event.kind == RIGHTS);
+    match (others.iter().any(is_live), is_listed) {
+        (true, false) => Err("it is missing".to_owned()),
+        (false, true) if !may_have_rights => {
+            Err("it is listed, but all its events are deleted".to_owned())
+        }
+        (false, false) => check(definition, Policy::KeepAll, events, &definition.blank())
+            .map_err(|why| format!("it is missing, but {why}")),
+        (_, true) => Ok(()),
+    }
 }
 
 /// Operation of an event.

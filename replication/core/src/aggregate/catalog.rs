@@ -1,14 +1,14 @@
 //! The definitions that apply, by category.
 //!
 //! The highest version applies. Regions that cannot see each other may each declare that version,
-//! and accept operations on fields of their own. So the declarations of a version are merged: each
-//! field, with the statements that change it, comes from the latest one that has it.
+//! and accept operations on fields of their own. So the declarations of a version are merged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::copies::Stored;
-use super::definition::{BadDefinition, Definition, Losers};
+use super::definition::{BadDefinition, Definition};
+use super::merging::Versions;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::declared::{self, Declare, Declared, NoDeclaration};
 use crate::id::Dot;
@@ -24,14 +24,23 @@ pub struct Catalog {
 /// Highest version of a category's definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Version {
-    /// Declarations, the latest first.
+    /// Declarations of this version and the one before it, the highest and latest first.
     declared: Vec<Declared<Definition>>,
     merged: Arc<Definition>,
 }
 
+impl Version {
+    fn with_versions<T>(&self, with: impl FnOnce(Versions<'_>) -> T) -> T {
+        let all: Vec<_> = self.declared.iter().map(|one| &one.declaration).collect();
+        let (highest, previous) =
+            all.split_at(all.partition_point(|one| one.version == all[0].version));
+        with(Versions { highest, previous })
+    }
+}
+
 impl Catalog {
     /// Takes in an event of a stream of definitions. Returns the definition that applies now, unless
-    /// the event has a lower version.
+    /// the event has a lower version and changes nothing.
     ///
     /// # Errors
     /// [`NoDeclaration`] if the event declares nothing. Nothing has changed then.
@@ -51,19 +60,53 @@ impl Catalog {
         let definition = Arc::clone(&new.declaration);
         let blank = || Version { declared: Vec::new(), merged: Arc::clone(&definition) };
         let version = self.categories.entry(definition.category.clone()).or_insert_with(blank);
-        if definition.version < version.merged.version {
-            return None;
-        }
-        let declared = &mut version.declared;
-        declared.retain(|old| old.declaration.version == definition.version);
-        let is_later = |old: &Declared<Definition>| {
-            (old.stamp, &old.dot) > (new.stamp, &new.dot) && !planted::is(Bug::LastDefinitionCounts)
+        let is_before = |old: &Declared<Definition>| {
+            let is_later = (old.stamp, &old.dot) > (new.stamp, &new.dot)
+                && !planted::is(Bug::LastDefinitionCounts);
+            (old.declaration.version, is_later) > (definition.version, false)
         };
-        declared.insert(declared.partition_point(is_later), new);
-        let all = declared.iter().map(|one| Arc::clone(&one.declaration));
-        version.merged =
-            all.reduce(|later, earlier| merged(&later, &earlier).map_or(later, Arc::new))?;
-        Some(Arc::clone(&version.merged))
+        let declared = &mut version.declared;
+        declared.insert(declared.partition_point(is_before), new);
+        let versions =
+            declared.chunk_by(|one, next| one.declaration.version == next.declaration.version);
+        let needed = versions.take(2).map(<[_]>::len).sum();
+        declared.truncate(needed);
+        let merged = version.with_versions(|versions| versions.merged());
+        let is_news = merged.version == definition.version || merged != version.merged;
+        version.merged = merged;
+        is_news.then(|| Arc::clone(&version.merged))
+    }
+
+    /// Returns the definition that would apply after a further declaration, which is later than all others.
+    pub fn after(&self, next: &Definition) -> Arc<Definition> {
+        let next = Arc::new(next.clone());
+        let Some(version) = self.categories.get(&next.category) else { return next };
+        let known = version.declared[0].clone();
+        let new = Declared { declaration: Arc::clone(&next), stamp: Stamp::MAX, ..known };
+        let mut catalog = Self { categories: [(next.category.clone(), version.clone())].into() };
+        catalog.add(new);
+        catalog.of(&next.category).map_or(next, Arc::clone)
+    }
+
+    /// Returns the declarations that tell which parts the highest versions have changed.
+    pub fn previous(&self) -> impl Iterator<Item = &Arc<Definition>> {
+        self.categories.values().flat_map(|version| {
+            let all = version.declared.iter().map(|one| &one.declaration);
+            all.filter(|one| one.version < version.merged.version)
+        })
+    }
+
+    /// Returns true if this is one of the declarations that the catalog keeps.
+    pub fn has(&self, definition: &Definition) -> bool {
+        let mut declared =
+            self.categories.get(&definition.category).into_iter().flat_map(|of| &of.declared);
+        declared.any(|one| *one.declaration == *definition)
+    }
+
+    /// Describes the new statements that the merge of a category's declarations has left out.
+    pub fn dropped(&self, category: &str) -> Vec<String> {
+        let of = |version: &Version| version.with_versions(|all| all.dropped(&version.merged));
+        self.categories.get(category).map(of).unwrap_or_default()
     }
 
     /// Returns the definition of a category.
@@ -100,26 +143,4 @@ impl Catalog {
         }
         Ok(catalog)
     }
-}
-
-/// Adds the fields that only `earlier` has. Returns `None` if there are none, or if the result is not
-/// a valid definition.
-fn merged(later: &Definition, earlier: &Definition) -> Option<Definition> {
-    let is_added = |field: &str| !later.fields.contains_key(field);
-    let mut both = later.clone();
-    for (name, kind) in earlier.fields.iter().filter(|(name, _)| is_added(name)) {
-        both.fields.insert(name.clone(), kind.clone());
-        both.own_rights.extend(earlier.own_rights.get(name).cloned());
-    }
-    for (event, statements) in &earlier.on {
-        for statement in statements.iter().filter(|statement| is_added(statement.field())) {
-            both.on.entry(event.clone()).or_default().push(statement.clone());
-        }
-    }
-    // A field with acknowledged operations matters more. The commands then warn that losers count.
-    if both.has_bounded_counter() || both.has_ordered() {
-        both.losers.take_if(|losers| *losers == Losers::Ignore);
-    }
-    // Statements are read again, against all fields.
-    (both.fields.len() > later.fields.len()).then(|| Definition::from_json(&both.to_json()).ok())?
 }

@@ -82,7 +82,7 @@ pub enum Losers {
 }
 
 impl Losers {
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Count => "count",
             Self::Ignore => "ignore",
@@ -465,7 +465,18 @@ impl Definition {
                     "is the type of events that carry operations, which cannot have statements",
                 ));
             }
-            let list = statements.as_array().ok_or_else(|| form(&at, "is not an array"))?;
+            let list = statements.as_array().ok_or_else(|| {
+                match statements.as_object().and_then(|inner| inner.keys().next()) {
+                    Some(rest) => {
+                        let name = format!("{event}.{rest}");
+                        form(
+                            &at,
+                            format!("is not an array; a name with a dot needs quotes: {name:?}"),
+                        )
+                    }
+                    None => form(&at, "is not an array"),
+                }
+            })?;
             at_most(&at, STATEMENTS, list.len(), "statements")?;
             let mut read = Vec::with_capacity(list.len());
             for (nth, text) in list.iter().enumerate() {
@@ -482,6 +493,24 @@ impl Definition {
             on.insert(event.clone(), read);
         }
         Ok(on)
+    }
+
+    /// Checks a definition before it is declared. Stored definitions need not pass.
+    ///
+    /// # Errors
+    /// [`BadDefinition::Form`] for a statement with an expression that fails on every event.
+    pub fn check_new(&self) -> Result<(), BadDefinition> {
+        for (event, statements) in &self.on {
+            for (nth, statement) in statements.iter().enumerate() {
+                if let Some(mistake) = statement.mistake() {
+                    return Err(form(
+                        format!("on.{event}[{nth}], {:?}", statement.text()),
+                        mistake,
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns the type of a field as text, as a definition writes it.

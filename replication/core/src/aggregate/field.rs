@@ -74,14 +74,14 @@ impl Field {
             (Self::Set(set), Action::Remove(value)) => set.remove(value, place),
             (Self::Set(set), Action::Enable) => set.add(Value::Null, place, stable),
             (Self::Set(set), Action::Disable) => set.clear(place),
-            (field, Action::Clear) => field.clear(kind, place),
+            (field, Action::Clear) => field.clear(place),
             (Self::List(list), _) => list.apply(action, place, stable),
             (_, action) => unreachable!("{} was checked against {kind}", action.name()),
         }
     }
 
     /// Removes everything that the operation's region held.
-    pub(super) fn clear(&mut self, kind: &Kind, place: &Place<'_>) {
+    pub(super) fn clear(&mut self, place: &Place<'_>) {
         // The rest depends on the events that the region held, not on those that the client had seen. Records
         // are dropped once every region holds an event, so only that can be relied on.
         let place = &Place { observed: None, ..place.clone() };
@@ -91,10 +91,7 @@ impl Field {
             Self::Best(best) => best.clear(place),
             Self::Set(set) => set.clear(place),
             Self::List(list) => list.clear(place),
-            Self::Map(map) => {
-                let Kind::Map(inner, wins) = kind else { unreachable!("a map is of kind map") };
-                map.clear(inner, *wins, place);
-            }
+            Self::Map(_) => unreachable!("a map clears itself, and is under no key"),
         }
     }
 

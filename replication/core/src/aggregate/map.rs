@@ -7,7 +7,8 @@ use super::definition::{Kind, Wins};
 use super::field::Field;
 use super::memory;
 use super::operation::Action;
-use super::tag::{Loader, Place, Tag, Writer, is_stable};
+use super::removals::Removals;
+use super::tag::{Loader, Place, Tag, Writer};
 use super::twins::Twins;
 use super::value::Value;
 use crate::codec::{DecodeError, Put};
@@ -18,13 +19,16 @@ use crate::json::Json;
 /// there are records, so it costs little for each operation.
 const OPERATIONS_MIN: usize = 32;
 
+/// Target of a clear among the [`Twins`]. No key has these bytes.
+const ALL_KEYS: &[u8] = &[0xff];
+
 /// Keys of a map, with the fields under them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Entries {
     entries: BTreeMap<Box<str>, Entry>,
     /// Clears that a write must have seen to count, if removals win.
-    clears: Vec<Tag>,
-    /// Copies of the updates, if writes win.
+    clears: Removals,
+    /// Copies of the operations that win: updates, or removals.
     twins: Twins,
     /// Number of operations since the keys were last searched for records to drop.
     since: usize,
@@ -39,7 +43,7 @@ pub(super) struct Entries {
 struct Entry {
     updates: Vec<Tag>,
     /// Removals that a write must have seen to count, if removals win.
-    removals: Vec<Tag>,
+    removals: Removals,
     field: Field,
 }
 
@@ -60,14 +64,18 @@ enum Score {
 
 impl Entry {
     fn new(kind: &Kind) -> Self {
-        Self { updates: Vec::with_capacity(1), removals: Vec::new(), field: Field::new(kind) }
+        Self {
+            updates: Vec::with_capacity(1),
+            removals: Removals::default(),
+            field: Field::new(kind),
+        }
     }
 
     fn remove(&mut self, inner: &Kind, wins: Wins, place: &Place<'_>) {
         match wins {
             Wins::Write => {
                 self.updates.retain(|update| !place.held(update));
-                self.field.clear(inner, place);
+                self.field.clear(place);
             }
             // No write that came before can have seen this removal.
             Wins::Removal => (self.updates, self.field) = (Vec::new(), Field::new(inner)),
@@ -76,7 +84,11 @@ impl Entry {
 
     /// Returns true if nothing is left to show or to remember.
     fn is_blank(&self) -> bool {
-        self.updates.is_empty() && self.removals.is_empty() && self.field.is_blank()
+        self.updates.is_empty() && self.removals.tags().is_empty() && self.field.is_blank()
+    }
+
+    fn tags(&self) -> impl Iterator<Item = &Tag> {
+        self.updates.iter().chain(self.removals.tags())
     }
 
     fn shown(&self, twins: &Twins) -> Option<&Field> {
@@ -104,11 +116,15 @@ impl Entries {
         if let Some(key) = key {
             let entry = self.entries.entry(key.into()).or_insert_with(|| Entry::new(inner));
             if *action == Action::RemoveKey {
-                entry.remove(inner, wins, place);
                 if wins == Wins::Removal {
-                    supersede(&mut entry.removals, place);
+                    self.twins.note(place, key.as_bytes(), stable);
                 }
-            } else if self.clears.iter().chain(&entry.removals).all(|tag| place.held(tag)) {
+                if wins == Wins::Write || entry.removals.add(place, &self.twins) {
+                    entry.remove(inner, wins, place);
+                }
+            } else if self.clears.are_held_by(place, &self.twins)
+                && entry.removals.are_held_by(place, &self.twins)
+            {
                 if wins == Wins::Write && place.may_repeat {
                     self.twins.note(place, key.as_bytes(), stable);
                     entry.updates.push(place.tag.clone());
@@ -125,7 +141,7 @@ impl Entries {
                 ranking.stale.len() > self.entries.len() + OPERATIONS_MIN
             });
         } else {
-            self.clear(inner, wins, place);
+            self.clear(inner, wins, place, stable);
         }
         self.since += 1;
         if self.since >= self.left.max(OPERATIONS_MIN) {
@@ -133,28 +149,32 @@ impl Entries {
         }
     }
 
-    pub(super) fn clear(&mut self, inner: &Kind, wins: Wins, place: &Place<'_>) {
+    fn clear(&mut self, inner: &Kind, wins: Wins, place: &Place<'_>, stable: &Context) {
+        if wins == Wins::Removal {
+            self.twins.note(place, ALL_KEYS, stable);
+            if !self.clears.add(place, &self.twins) {
+                return;
+            }
+        }
         self.ranking = None;
         self.entries.retain(|_, entry| {
             entry.remove(inner, wins, place);
             !entry.is_blank()
         });
-        if wins == Wins::Removal {
-            supersede(&mut self.clears, place);
-        }
     }
 
     pub(super) fn settle(&mut self, inner: &Kind, stable: &Context) {
-        (self.since, self.left) = (0, 0);
-        self.clears.retain(|tag| !is_stable(tag, stable));
+        self.clears.settle(stable);
+        (self.since, self.left) = (0, self.clears.tags().len());
         self.entries.retain(|_, entry| {
             entry.field.settle(inner, stable);
             self.twins.thin_out(&mut entry.updates, stable);
-            entry.removals.retain(|tag| !is_stable(tag, stable));
-            self.left += entry.updates.len().max(1) + entry.field.records();
+            entry.removals.settle(stable);
+            self.left += entry.tags().count().max(1) + entry.field.records();
             !entry.is_blank()
         });
-        self.twins.settle(self.entries.values().flat_map(|entry| &entry.updates), stable);
+        let tags = self.entries.values().flat_map(Entry::tags).chain(self.clears.tags());
+        self.twins.settle(tags, stable);
     }
 
     /// Returns the field under a key, also if the key is removed and only records are left.
@@ -204,13 +224,14 @@ impl Entries {
     }
 
     pub(super) fn is_blank(&self) -> bool {
-        self.entries.is_empty() && self.clears.is_empty() && self.twins.is_empty()
+        self.entries.is_empty() && self.clears.tags().is_empty() && self.twins.is_empty()
     }
 
     /// Returns the approximate bytes of memory in use. The ranking always counts, because a read may make it.
     pub(super) fn memory(&self) -> usize {
         let entries = self.entries.iter().map(|(key, entry)| {
-            3 * key.len() + memory::tags(&entry.updates) + entry.field.memory()
+            let tags = memory::tags(&entry.updates) + memory::tags(entry.removals.tags());
+            3 * key.len() + tags + entry.field.memory()
         });
         size_of::<Self>()
             + memory::tree::<Box<str>, Entry>(self.entries.len())
@@ -220,24 +241,24 @@ impl Entries {
     }
 
     pub(super) fn encode(&self, out: &mut Writer) {
-        out.tags(&self.clears);
+        self.clears.encode(out);
         self.twins.encode(out);
         out.bytes.put_varint(self.entries.len() as u64);
         for (key, entry) in &self.entries {
             out.bytes.put_slice_with_len(key.as_bytes());
             out.tags(&entry.updates);
-            out.tags(&entry.removals);
+            entry.removals.encode(out);
             entry.field.encode(out);
         }
     }
 
     pub(super) fn decode(inner: &Kind, from: &mut Loader) -> Result<Self, DecodeError> {
-        let clears = from.tags()?;
+        let clears = Removals::decode(from)?;
         let twins = Twins::decode(from)?;
         let mut entries = BTreeMap::new();
         for _ in 0..from.reader.count("keys of a map", 3)? {
             let key = from.reader.text("key of a map")?;
-            let (updates, removals) = (from.tags()?, from.tags()?);
+            let (updates, removals) = (from.tags()?, Removals::decode(from)?);
             let field = Field::decode(inner, from)?;
             entries.insert(key.as_str().into(), Entry { updates, removals, field });
         }

@@ -30,8 +30,10 @@ mod field;
 mod list;
 mod map;
 mod memory;
+mod merging;
 mod operation;
 mod ordered;
+mod removals;
 mod repeats;
 mod selection;
 mod set;
@@ -161,7 +163,7 @@ pub fn identity(
     xxhash_rust::xxh3::xxh3_128(&bytes)
 }
 
-/// Reason why an event was left out of its aggregate. It is the same in every region.
+/// Reason why a statement or operation of an event was left out. It is the same in every region.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadEvent {
     /// One of its operations is not possible.
@@ -175,6 +177,13 @@ pub enum BadEvent {
         /// Problem with the event.
         source: BadPayload,
     },
+}
+
+impl BadEvent {
+    /// Returns the text of the statement that failed.
+    fn statement(&self) -> Option<&str> {
+        if let Self::Statement { text, .. } = self { Some(text) } else { None }
+    }
 }
 
 /// Numbers of an event's operations.
@@ -194,23 +203,24 @@ pub struct State {
     ends: Ends,
     events: u64,
     bad: u64,
+    has_live_events: bool,
 }
 
 impl State {
     /// Returns the aggregate of a stream without events.
     pub fn new(definition: &Definition) -> Self {
         let fields = definition.merged().map(|(_, kind)| Field::new(kind)).collect();
-        Self { fields, ends: Ends::default(), events: 0, bad: 0 }
+        Self { fields, ends: Ends::default(), events: 0, bad: 0, has_live_events: false }
     }
 
     /// Applies the next event of the stream. Events may come in any order that puts an event after
     /// everything that its region held. `stable` is a cut that every region held before it wrote
     /// any event that is still to come.
     ///
-    /// An operation that does not fit the definition is skipped, and the others of its event count.
+    /// An operation that does not fit the definition is skipped, and so is a statement that fails. The others count.
     ///
     /// # Errors
-    /// [`BadEvent`]. The event is counted. It has no effect, except for the operations that fit.
+    /// [`BadEvent`], for the first one that was skipped.
     pub fn apply(
         &mut self,
         definition: &Definition,
@@ -219,11 +229,12 @@ impl State {
         origins: &mut Origins,
     ) -> Result<Applied, BadEvent> {
         self.events += 1;
+        self.has_live_events = true;
         let mut work = Work::of(definition, input).inspect_err(|_| self.bad += 1)?;
         self.carry_out(definition, &mut work, input, stable, origins);
-        self.bad += u64::from(work.misfit.is_some());
+        self.bad += u64::from(!work.misfits.is_empty());
         let applied = Applied { done: work.operations.len(), skipped: work.skipped.len() };
-        work.misfit.map_or(Ok(applied), |bad| Err(bad.into()))
+        work.misfits.into_iter().next().map_or(Ok(applied), Err)
     }
 
     /// Counts an event that is deleted, or deletes. Only bounded counters notice it: rights are
@@ -250,6 +261,7 @@ impl State {
     /// because events that count may be placed beside them.
     pub fn apply_lost(&mut self, definition: &Definition, input: &Input<'_>) {
         self.events += 1;
+        self.has_live_events = true;
         let work = definition.has_list().then(|| Work::of(definition, input).ok()).flatten();
         for (nth, Operation { field, key, action }) in work.unwrap_or_default().operations {
             let mut fields = definition.merged().zip(&mut self.fields);
@@ -354,7 +366,12 @@ impl State {
     pub fn events(&self) -> u64 {
         self.events
     }
-    /// Returns the number of events that were left out because they are bad.
+    /// Returns true if the stream has an event that is not deleted, or if a bounded counter has rights left.
+    pub fn exists(&self) -> bool {
+        let has_rights = |field: &Field| matches!(field, Field::Bounded(_)) && !field.is_blank();
+        self.has_live_events || self.fields.iter().any(has_rights)
+    }
+    /// Returns the number of bad events.
     pub fn bad(&self) -> u64 {
         self.bad
     }
@@ -380,6 +397,7 @@ impl State {
         let mut writer = Writer::default();
         self.fields.iter().for_each(|field| field.encode(&mut writer));
         self.ends.encode(&mut writer.bytes);
+        writer.bytes.put_byte(self.has_live_events.into());
         writer.finish_state(VERSION, [self.events, self.bad], out);
     }
 
@@ -396,9 +414,10 @@ impl State {
         let fields = definition.merged().map(|(_, kind)| Field::decode(kind, &mut loader));
         let fields = fields.collect::<Result<_, _>>()?;
         let ends = Ends::decode(&mut loader.reader)?;
+        let has_live_events = loader.reader.byte("presence of live events")? != 0;
         loader.reader.finish("state")?;
-        Ok(Self { fields, ends, events, bad })
+        Ok(Self { fields, ends, events, bad, has_live_events })
     }
 }
 
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;

@@ -13,11 +13,9 @@
 //! that exclude each other only one is true, whatever their order, and one event moves a state by
 //! one step.
 
-use std::collections::BTreeMap;
-
 use super::definition::Definition;
 use super::repeats::Repeats;
-use super::statement::{BadPayload, Change, Statement};
+use super::statement::{BadPayload, Change, Scope, Statement};
 use super::tag::{Loader, Origins, Writer};
 use super::value::Value;
 use super::{BadEvent, Input};
@@ -25,7 +23,7 @@ use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::json::{Map, Number};
 
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 /// Ordered fields of one stream's aggregate, under one definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,11 +45,11 @@ impl Ordered {
     /// Applies the next event of the stream, in the global order. `stable` is a
     /// cut that every region held before it wrote any event that is still to come in this order.
     ///
-    /// An event has its whole effect or none. It has none if it repeats a request that was already
-    /// applied, from another region that did not know of it.
+    /// A statement that fails is left out, and the others count. An event has no effect if it repeats a request
+    /// that was already applied, from another region that did not know of it.
     ///
     /// # Errors
-    /// [`BadEvent`]. The event is counted, but has no effect.
+    /// [`BadEvent`], for the first statement that failed.
     pub fn apply(
         &mut self,
         definition: &Definition,
@@ -59,18 +57,38 @@ impl Ordered {
         stable: &Context,
         origins: &mut Origins,
     ) -> Result<(), BadEvent> {
+        self.apply_all(definition, input, stable, origins).into_iter().next().map_or(Ok(()), Err)
+    }
+
+    /// Does the same as [`apply`](Self::apply), and returns the problems of all statements.
+    pub(super) fn apply_all(
+        &mut self,
+        definition: &Definition,
+        input: &Input<'_>,
+        stable: &Context,
+        origins: &mut Origins,
+    ) -> Vec<BadEvent> {
         self.events += 1;
         // Operations only change merged fields.
         let statements = definition.statements(input.kind);
         let mut statements = statements.filter(|of| of.ordered().is_some()).peekable();
         if statements.peek().is_none() || self.is_repeat(input, stable, origins) {
-            return Ok(());
+            return Vec::new();
         }
-        let changed = changed(&self.values, statements, input).inspect_err(|_| self.bad += 1)?;
-        for (at, value) in changed {
-            self.values[at] = value;
+        let (payload, before) = (input.payload(), self.values.clone());
+        let scope = input.scope(&payload, &before);
+        let mut misfits = Vec::new();
+        for statement in statements {
+            let at = statement.ordered().expect("the statement is about an ordered field");
+            match changed(self.values[at].clone(), statement, scope) {
+                Ok(value) => self.values[at] = value,
+                Err(source) => {
+                    misfits.push(BadEvent::Statement { text: statement.text().to_owned(), source });
+                }
+            }
         }
-        Ok(())
+        self.bad += u64::from(!misfits.is_empty());
+        misfits
     }
 
     fn is_repeat(&mut self, input: &Input<'_>, stable: &Context, origins: &mut Origins) -> bool {
@@ -97,7 +115,7 @@ impl Ordered {
     pub fn events(&self) -> u64 {
         self.events
     }
-    /// Returns the number of events that were left out because they are bad.
+    /// Returns the number of bad events.
     pub fn bad(&self) -> u64 {
         self.bad
     }
@@ -140,32 +158,16 @@ impl Ordered {
     }
 }
 
-/// Returns the new values of the fields that an event changes.
-fn changed<'a>(
-    before: &[Value],
-    statements: impl Iterator<Item = &'a Statement>,
-    input: &Input<'_>,
-) -> Result<BTreeMap<usize, Value>, BadEvent> {
-    let payload = input.payload();
-    let scope = input.scope(&payload, before);
-    let mut changed: BTreeMap<usize, Value> = BTreeMap::new();
-    for statement in statements {
-        let at = statement.ordered().expect("the statement is about an ordered field");
-        let bad = |source| BadEvent::Statement { text: statement.text().to_owned(), source };
-        for scope in statement.scopes(scope).map_err(bad)? {
-            let value = match statement.change(&scope).map_err(bad)? {
-                None => continue,
-                Some(Change::Set(value)) => value,
-                // This keeps what earlier statements of the same event have added.
-                Some(Change::Add(by)) => {
-                    let now = changed.get(&at).unwrap_or(&before[at]);
-                    add(statement.field(), now, &by).map_err(bad)?
-                }
-            };
-            changed.insert(at, value);
+/// Returns the value of a field after a statement. `value` has what earlier statements of the same event have added.
+fn changed(mut value: Value, statement: &Statement, scope: Scope<'_>) -> Result<Value, BadPayload> {
+    for scope in statement.scopes(scope)? {
+        match statement.change(&scope)? {
+            None => {}
+            Some(Change::Set(new)) => value = new,
+            Some(Change::Add(by)) => value = add(statement.field(), &value, &by)?,
         }
     }
-    Ok(changed)
+    Ok(value)
 }
 
 fn add(field: &str, to: &Value, by: &Number) -> Result<Value, BadPayload> {

@@ -15,6 +15,7 @@
 //! `exists`. Only ordered fields can be read, and only by statements that change an ordered field.
 
 mod path;
+mod typing;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;

@@ -4,6 +4,7 @@
 mod changes;
 mod counters;
 mod lists;
+mod merging;
 mod numbers;
 mod selections;
 
@@ -830,8 +831,8 @@ fn ordinary_events_change_fields_and_bad_ones_are_only_counted() {
     let value = state.value(&definition);
     assert_eq!(
         [&value["n"], &value["tags"]],
-        [&json!(4), &json!(["x"])],
-        "the increment that fits counts"
+        [&json!(4), &json!(["x", "y"])],
+        "the operations and statements that fit count"
     );
     assert_eq!((state.events(), state.bad()), (6, 3));
 }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
 use super::definition::Definition;
+use super::operation::{EVENT_TYPE, RIGHTS_TYPE};
 use super::ordered::Ordered;
+use super::statement::Statement;
 use super::tag::Origins;
 use super::work::Work;
 use super::{BadEvent, Input};
@@ -84,18 +86,31 @@ impl Trial {
 
     /// Tries the next event of the category.
     pub fn take(&mut self, input: &Input<'_>) {
-        let ordered = self.take_ordered(input);
-        let bad = match self.definitions.each_ref().map(|definition| Work::of(definition, input)) {
-            [Ok(old), Ok(new)] => {
-                let lost = old.operations.into_iter().filter(|(nth, _)| new.skipped.contains(nth));
-                lost.for_each(|(_, lost)| {
-                    *self.dropped.operations.entry(lost.field).or_default() += 1
-                });
-                ordered
-            }
-            [Ok(_), Err(bad)] => Some(bad),
-            [Err(_), _] => ordered,
+        let [mut before, mut after] = self.take_ordered(input);
+        // Operations that cannot be read are bad under every definition.
+        let [Ok(old), Ok(new)] = self.definitions.each_ref().map(|of| Work::of(of, input)) else {
+            return;
         };
+        if [EVENT_TYPE, RIGHTS_TYPE].contains(&input.kind) {
+            let lost = old.operations.into_iter().filter(|(nth, _)| new.skipped.contains(nth));
+            lost.for_each(|(_, lost)| *self.dropped.operations.entry(lost.field).or_default() += 1);
+            return;
+        }
+        before.extend(old.misfits);
+        after.extend(new.misfits);
+        // Of an event that is bad already, only the statements that count now can be lost.
+        let [old, new] = &self.definitions;
+        let has_failed = |text: &str| before.iter().any(|bad| bad.statement() == Some(text));
+        let is_loss = |bad: &BadEvent| {
+            let mut failed =
+                new.statements(input.kind).filter(|one| bad.statement() == Some(one.text()));
+            let field = failed.next().map(Statement::field);
+            let mut known =
+                old.statements(input.kind).filter(|one| Some(one.field()) == field).peekable();
+            before.is_empty()
+                || (known.peek().is_some() && !known.any(|one| has_failed(one.text())))
+        };
+        let bad = after.into_iter().find(is_loss);
         let what = match bad {
             Some(BadEvent::Statement { text, .. }) => format!("on which {text:?} fails"),
             Some(BadEvent::Operation(bad)) => format!("because {bad}"),
@@ -104,18 +119,20 @@ impl Trial {
         *self.dropped.events.entry(what).or_default() += 1;
     }
 
-    /// Returns the problem of an event that is bad for the new ordered fields, and not for the old ones.
-    fn take_ordered(&mut self, input: &Input<'_>) -> Option<BadEvent> {
+    /// Returns the problems of an event for the old and the new ordered fields.
+    fn take_ordered(&mut self, input: &Input<'_>) -> [Vec<BadEvent>; 2] {
         let [old, new] = &self.definitions;
         let has_room = self.ordered.len() < ORDERED_STREAMS_MAX;
         if new.has_ordered() && has_room && !self.ordered.contains_key(input.stream) {
             self.ordered.insert(input.stream.to_owned(), [old, new].map(Ordered::new));
         }
-        let [before, after] = self.ordered.get_mut(input.stream)?;
+        let Some([before, after]) = self.ordered.get_mut(input.stream) else {
+            return Default::default();
+        };
         // A copy of a request is as good or bad as the first, so no record of it is needed.
         let stable = input.held;
-        let counted = before.apply(old, input, stable, &mut self.origins).is_ok();
-        after.apply(new, input, stable, &mut self.origins).err().filter(|_| counted)
+        [(before, old), (after, new)]
+            .map(|(fields, of)| fields.apply_all(of, input, stable, &mut self.origins))
     }
 
     /// Returns true once further events need not be tried.

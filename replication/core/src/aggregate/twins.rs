@@ -50,7 +50,8 @@ impl Twins {
         recent.settle(stable);
     }
 
-    fn copies_of(&self, tag: &Tag) -> &[Tag] {
+    /// Returns all copies of a write that has several.
+    pub(super) fn copies_of(&self, tag: &Tag) -> &[Tag] {
         self.0.as_ref().and_then(|records| records.copies.get(tag)).map_or(&[], Vec::as_slice)
     }
 

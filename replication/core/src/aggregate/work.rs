@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::definition::{Definition, Kind};
 use super::operation::{Action, BadOperation, EVENT_TYPE, Operation, Operations, RIGHTS_TYPE};
-use super::statement::ITEMS;
+use super::statement::{ITEMS, Scope, Statement};
 use super::value::Value;
 use super::{BadEvent, Input};
 use crate::context::Context;
@@ -18,8 +18,8 @@ pub(super) struct Work {
     pub(super) observed: Option<Context>,
     /// Numbers of the operations that are left out.
     pub(super) skipped: BTreeSet<u32>,
-    /// Problem of the first one among them whose field the definition has.
-    pub(super) misfit: Option<BadOperation>,
+    /// Problems of those among them whose fields the definition has, and of the statements that are left out.
+    pub(super) misfits: Vec<BadEvent>,
 }
 
 impl Work {
@@ -28,7 +28,7 @@ impl Work {
         let sent = match input.kind {
             EVENT_TYPE => Operations::from_json(input.payload)?,
             RIGHTS_TYPE => Operations::of_rights(input.payload, input.is_marked)?,
-            _ => return Self::of_statements(definition, input),
+            _ => return Ok(Self::of_statements(definition, input)),
         };
         // No client can have seen what its region did not hold.
         let observed = sent.observed.map(|observed| observed.meet(input.held));
@@ -42,28 +42,44 @@ impl Work {
                 Err(BadOperation::NoField { .. }) => drop(work.skipped.insert(nth)),
                 Err(bad) => {
                     work.skipped.insert(nth);
-                    work.misfit.get_or_insert(bad);
+                    work.misfits.push(bad.into());
                 }
             }
         }
         Ok(work)
     }
 
-    fn of_statements(definition: &Definition, input: &Input<'_>) -> Result<Self, BadEvent> {
+    /// A statement that fails is left out, with its whole loop. It takes nothing from the others, which may be older.
+    fn of_statements(definition: &Definition, input: &Input<'_>) -> Self {
         let mut work = Self::default();
         let payload = input.payload();
         let scope = input.scope(&payload, &[]);
         let statements = (0..).step_by(ITEMS).zip(definition.statements(input.kind));
         for (first, statement) in statements.filter(|(_, of)| of.ordered().is_none()) {
-            let bad = |source| BadEvent::Statement { text: statement.text().to_owned(), source };
-            for (nth, scope) in (first..).zip(statement.scopes(scope).map_err(bad)?) {
-                if let Some(operation) = statement.evaluate(&scope).map_err(bad)? {
-                    operation.check(definition)?;
-                    work.operations.push((nth, operation));
-                }
+            let before = work.operations.len();
+            if let Err(bad) = work.add(definition, statement, scope, first) {
+                work.operations.truncate(before);
+                work.misfits.push(bad);
             }
         }
-        Ok(work)
+        work
+    }
+
+    fn add(
+        &mut self,
+        definition: &Definition,
+        statement: &Statement,
+        scope: Scope<'_>,
+        first: u32,
+    ) -> Result<(), BadEvent> {
+        let bad = |source| BadEvent::Statement { text: statement.text().to_owned(), source };
+        for (nth, scope) in (first..).zip(statement.scopes(scope).map_err(bad)?) {
+            if let Some(operation) = statement.evaluate(&scope).map_err(bad)? {
+                operation.check(definition)?;
+                self.operations.push((nth, operation));
+            }
+        }
+        Ok(())
     }
 
     /// Returns for each operation whether a later one of the same event removes what it adds to a

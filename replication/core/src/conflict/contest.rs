@@ -2,32 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use super::chain::{Judged, judge};
 use super::policy::{Policy, Standing};
+use super::request::{Request, Written};
 use super::resolution::{RESOLVED, Resolution, Resolved, first_of};
 use super::run::Run;
 use crate::aggregate::Input;
 use crate::context::Context;
 use crate::id::{Dot, Origin};
-use crate::stamp::Stamp;
 
-/// Events of one stream, as far as their conflicts depend on them.
-///
-/// The copies of a retry are one request. It ranks like its first copy, it has seen what any copy has
-/// seen, and it was seen if any copy was. So a writer is in no conflict with its own retry.
+/// Events of one stream, as far as their conflicts depend on them. The copies of a retry win and lose together.
 #[derive(Debug, Default)]
 pub struct Contest {
-    /// Copies of each request. The requests of one origin are in order.
-    requests: Vec<Vec<Written>>,
+    /// The requests of one origin are in order.
+    requests: Vec<Request>,
     /// Number of the last request with each identity.
     by_identity: HashMap<u128, usize>,
     resolutions: Vec<Resolved>,
-}
-
-#[derive(Debug)]
-struct Written {
-    dot: Dot,
-    stamp: Stamp,
-    held: Context,
 }
 
 impl Contest {
@@ -42,67 +33,87 @@ impl Contest {
         }
         let written = Written { dot: dot.clone(), stamp, held: held.clone() };
         let known = self.by_identity.get(&identity).map(|at| &mut self.requests[*at]);
-        match known.filter(|copies| !are_related(copies, std::slice::from_ref(&written))) {
-            Some(copies) => {
+        match known.filter(|known| known.is_concurrent_with(std::slice::from_ref(&written))) {
+            Some(Request { copies, .. }) => {
                 copies.push(written);
                 copies.sort_by(|one, other| (one.stamp, &one.dot).cmp(&(other.stamp, &other.dot)));
             }
             None => {
                 self.by_identity.insert(identity, self.requests.len());
-                self.requests.push(vec![written]);
+                self.requests.push(Request { identity, copies: vec![written] });
             }
         }
     }
 
-    /// Returns the events that have lost under a policy.
+    /// Returns the events that have lost under a policy. Each of them is concurrent with an event that counts.
     pub fn losers(&self, policy: &Policy) -> BTreeSet<Dot> {
+        let counts = match policy {
+            Policy::KeepAll => return BTreeSet::new(),
+            Policy::Resolver => self.resolved(),
+            _ => judge(policy, &self.requests, &Context::new()).counts,
+        };
+        let lost = self.requests.iter().zip(counts).filter(|(_, counts)| !counts);
+        lost.flat_map(|(request, _)| &request.copies).map(|event| event.dot.clone()).collect()
+    }
+
+    pub(super) fn requests(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// Returns the events in order, each with whether it is the first copy of a request that counts under a policy that
+    /// ranks. Also returns those of them that no further event can concern, and drops these.
+    pub(super) fn settle(
+        &mut self,
+        policy: &Policy,
+        stable: &Context,
+    ) -> (Vec<(Dot, bool)>, Context) {
+        let Judged { counts, settled } = judge(policy, &self.requests, stable);
+        let mut outcomes = Vec::with_capacity(counts.len());
+        for (request, counts) in self.requests.iter().zip(counts) {
+            let copies = request.copies.iter().enumerate();
+            outcomes.extend(copies.map(|(nth, copy)| (copy.dot.clone(), counts && nth == 0)));
+        }
+        outcomes.sort();
+        self.requests.retain(|request| !settled.covers_dot(&request.first().dot));
+        self.requests.shrink_to_fit();
+        self.by_identity = self.requests.iter().map(|request| request.identity).zip(0..).collect();
+        self.resolutions.clear();
+        (outcomes, settled)
+    }
+
+    /// Returns for each request whether it counts by the resolutions.
+    fn resolved(&self) -> Vec<bool> {
         let mut by_origin: BTreeMap<&Origin, Vec<&Written>> = BTreeMap::new();
         let mut retried = Vec::new();
-        for copies in &self.requests {
-            match &copies[..] {
+        for request in &self.requests {
+            match &request.copies[..] {
                 [only] => by_origin.entry(&only.dot.origin).or_default().push(only),
-                _ => retried.push(copies),
+                _ => retried.push(request),
             }
         }
-        let has_lost = |copies: &&Vec<Written>| {
-            let first = &copies[0];
-            let run = |rival: &Vec<Written>| {
-                let is_rival = rival[0].dot != first.dot && !are_related(copies, rival);
-                is_rival.then(|| Run::of(&rival[0].dot, rival[0].stamp))
-            };
-            let mut against: Vec<Run> = retried.iter().copied().filter_map(run).collect();
-            against.extend(by_origin.values().filter_map(|of| concurrent(copies, of)));
-            !against.is_empty() && {
-                let resolved = first_of(&self.resolutions, |one| one.covers(&first.dot, &against));
-                let winner = resolved.map(|resolved| {
-                    let names = |copies: &&&Vec<Written>| {
-                        copies.iter().any(|one| one.dot == resolved.winner)
-                    };
-                    retried.iter().find(names).map_or(&resolved.winner, |copies| &copies[0].dot)
+        let counts = |request: &Request| {
+            let Written { dot, stamp, .. } = request.first();
+            let rivals = retried.iter().filter(|rival| request.is_concurrent_with(&rival.copies));
+            let mut against: Vec<Run> =
+                rivals.map(|rival| Run::of(&rival.first().dot, rival.first().stamp)).collect();
+            against.extend(by_origin.values().filter_map(|of| concurrent(request, of)));
+            against.is_empty() || {
+                let resolved = first_of(&self.resolutions, |one| one.covers(dot, &against));
+                let winner = resolved.map(|Resolved { winner, .. }| {
+                    let names = |one: &&&Request| one.copies.iter().any(|copy| copy.dot == *winner);
+                    retried.iter().find(names).map_or(winner, |named| &named.first().dot)
                 });
-                policy.standing(&first.dot, first.stamp, &against, winner) == Standing::Lost
+                Policy::Resolver.standing(dot, *stamp, &against, winner) != Standing::Lost
             }
         };
-        self.requests.iter().filter(has_lost).flatten().map(|event| event.dot.clone()).collect()
+        self.requests.iter().map(counts).collect()
     }
-}
-
-/// Returns true if the region of one of these events held `other`.
-fn held(events: &[Written], other: &Written) -> bool {
-    events.iter().any(|event| event.held.covers_dot(&other.dot))
-}
-
-/// Returns true if either request has seen the other.
-fn are_related(one: &[Written], other: &[Written]) -> bool {
-    one.iter().any(|event| held(other, event)) || other.iter().any(|event| held(one, event))
 }
 
 /// Returns the events of one origin that are concurrent with a request. Contexts only grow along an origin.
-fn concurrent(copies: &[Written], others: &[&Written]) -> Option<Run> {
-    let is_earlier = |other: &&Written| held(copies, other) || other.dot == copies[0].dot;
-    let unheld = &others[others.partition_point(is_earlier)..];
-    let is_unaware = |other: &&Written| !copies.iter().any(|copy| other.held.covers_dot(&copy.dot));
-    let unaware = &unheld[..unheld.partition_point(is_unaware)];
+fn concurrent(request: &Request, others: &[&Written]) -> Option<Run> {
+    let unseen = &others[others.partition_point(|other| request.has_seen(other))..];
+    let unaware = &unseen[..unseen.partition_point(|other| !request.is_known_to(other))];
     let (first, last) = (unaware.first()?, unaware.last()?);
     Some(Run {
         last: last.dot.seq,

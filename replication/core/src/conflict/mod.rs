@@ -12,16 +12,19 @@
 //! Contexts only grow along an origin. So the concurrent events of each other origin are a [`Run`]:
 //! all of its events of the stream in a range, without a gap.
 //!
-//! [`Recent`] finds conflicts, [`Policy`] decides them. Which events have lost depends only on the
+//! [`Recent`] finds conflicts, a [`Contest`] decides them by a [`Policy`]. Which events have lost depends only on the
 //! *set* of events, never on the order in which they arrived.
 //!
 //! [`Boundaries`] finds the conflicts across streams: each is a [`Breach`] of the condition of an append.
 
 mod boundaries;
 mod breach;
+mod chain;
 mod contest;
+mod outcomes;
 mod policy;
 mod recent;
+mod request;
 mod resolution;
 mod run;
 #[cfg(test)]
@@ -32,6 +35,7 @@ use std::fmt;
 pub use boundaries::{Boundaries, Note, Walk};
 pub use breach::{Breach, Party};
 pub use contest::Contest;
+pub use outcomes::Outcomes;
 pub use policy::{BadDeclaration, Declaration, Policy, REGIONS_MAX, Standing};
 pub use recent::Recent;
 pub use resolution::{BadResolution, RESOLVED, Resolution, Resolved, first_of};

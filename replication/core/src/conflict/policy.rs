@@ -20,9 +20,9 @@ pub enum Policy {
     /// All events count.
     #[default]
     KeepAll,
-    /// The event with the highest (stamp, origin) counts.
+    /// The event with the highest (stamp, origin) counts, together with the events that it builds on.
     LastWriterWins,
-    /// The event with the lowest (stamp, origin) counts.
+    /// The event with the lowest (stamp, origin) counts, and so do the events that build on it.
     FirstWriterWins,
     /// The event of the region that comes first in this list counts. Regions that are not in the
     /// list come after all others. Within a region, and among regions that are not in the list, the
@@ -57,11 +57,18 @@ impl Policy {
         }
     }
 
+    /// Returns true if the policy decides by the events' stamps or regions.
+    pub fn ranks(&self) -> bool {
+        !matches!(self, Self::KeepAll | Self::Resolver)
+    }
+
     /// Returns the outcome for the event `dot`, stamped `stamp`, if all of `against` are concurrent
     /// with it. `winner` is the event named by a resolution that covers them. Only the policy
     /// `Resolver` uses it.
     ///
-    /// Under the other policies, the event has lost if and only if a concurrent event ranks higher.
+    /// Under a policy that [ranks](Self::ranks), this is the outcome if these are the stream's only events, and if each
+    /// run is one event. In a longer conflict, the rival may have lost too. Read the events with their conflicts to learn
+    /// their outcomes.
     pub fn standing(
         &self,
         dot: &Dot,
@@ -84,7 +91,7 @@ impl Policy {
     }
 
     /// Returns the event of a conflict that counts. Returns `None` if all events count, or no one
-    /// has decided yet.
+    /// has decided yet. Like [`standing`](Self::standing), it knows nothing of the stream's other events.
     pub fn winner(&self, conflict: &Conflict, resolved: Option<&Dot>) -> Option<Dot> {
         if *self == Self::KeepAll {
             return None;
@@ -104,7 +111,7 @@ impl Policy {
     }
 
     /// Returns true if the best event of `one` ranks above the best event of `other`.
-    fn prefers(&self, one: &Run, other: &Run) -> bool {
+    pub(super) fn prefers(&self, one: &Run, other: &Run) -> bool {
         let late = |run: &Run| (run.last_stamp, run.origin.clone());
         let early = |run: &Run| (run.first_stamp, run.origin.clone());
         match self {

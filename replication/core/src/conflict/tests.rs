@@ -1,5 +1,7 @@
 //! Tests that compare the conflicts found in random histories with the definition.
 
+mod chains;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;

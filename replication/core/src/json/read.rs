@@ -1,5 +1,6 @@
 //! Reads JSON text, after serde_json has checked its syntax.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use serde::de::{Deserialize, Deserializer, Error as _};
@@ -20,6 +21,56 @@ pub fn compact(json: &RawValue) -> String {
 pub fn is_unicode(json: &RawValue) -> bool {
     let mut escaped = Tokens(json.get()).filter(|token| token.contains("\\u"));
     escaped.all(|token| serde_json::from_str::<String>(token).is_ok())
+}
+
+/// Reason why a caller's JSON is refused before it is read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Unfit {
+    /// It is not JSON.
+    #[error("is not valid JSON: {0}")]
+    Syntax(Error),
+    /// It has more tokens than the largest allowed value has bytes.
+    #[error("has {bytes} bytes, at most {limit} are allowed")]
+    TooLarge {
+        /// Its size without white space.
+        bytes: usize,
+        /// Largest size.
+        limit: usize,
+    },
+    /// An object has two members of this name.
+    #[error("has the member {0} twice")]
+    Twice(String),
+}
+
+/// Checks a caller's JSON without building a tree, which takes a hundred times the bytes of a text with many small values.
+///
+/// # Errors
+/// [`Unfit`] if it surely has more than `limit` bytes, however it is written. Also if an object in its first `levels` has a
+/// member twice.
+pub fn vet(text: &[u8], limit: usize, levels: usize) -> std::result::Result<(), Unfit> {
+    let tokens = || serde_json::from_slice::<&RawValue>(text).map(|json| Tokens(json.get()));
+    let mut names = Vec::new();
+    let mut last = "";
+    for (nth, token) in tokens().map_err(Unfit::Syntax)?.enumerate() {
+        if nth == limit {
+            let bytes = tokens().map_err(Unfit::Syntax)?.map(str::len).sum();
+            return Err(Unfit::TooLarge { bytes, limit });
+        }
+        match token {
+            "{" | "[" => names.push(BTreeSet::new()),
+            "}" | "]" => drop(names.pop()),
+            ":" if names.len() <= levels => {
+                let name = serde_json::from_str(last).unwrap_or_else(|_| last.to_owned());
+                if names.last_mut().is_some_and(|names| !names.insert(name)) {
+                    return Err(Unfit::Twice(last.chars().take(128).collect()));
+                }
+            }
+            _ => {}
+        }
+        last = token;
+    }
+    Ok(())
 }
 
 impl Json {

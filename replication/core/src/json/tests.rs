@@ -75,3 +75,21 @@ fn serde_json_reads_the_nearest_double() {
         assert_eq!(double.to_string().parse::<Json>().unwrap().rounded(), double);
     }
 }
+
+#[test]
+fn a_text_is_vetted_without_a_tree() {
+    let vetted =
+        |text: &str, levels| vet(text.as_bytes(), 20, levels).map_err(|unfit| unfit.to_string());
+    assert_eq!(vetted(&format!(r#"{{"a": {}"{}"}}"#, " ".repeat(99), "x".repeat(99)), 1), Ok(()));
+    assert_eq!(
+        vetted(&format!("[{}0]", "0, ".repeat(20)), 0).unwrap_err(),
+        "has 43 bytes, at most 20 are allowed"
+    );
+    assert_eq!(
+        vetted(r#"{"a": 1, "\u0061": 2}"#, 1).unwrap_err(),
+        r#"has the member "\u0061" twice"#
+    );
+    let nested = r#"{"a": {"a": 1, "a": 2}}"#;
+    assert_eq!((vetted(nested, 1).is_ok(), vetted(nested, 2).is_ok()), (true, false));
+    assert!(vetted("{", 1).unwrap_err().starts_with("is not valid JSON"));
+}

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use anabranch_core::Context;
-use anabranch_core::aggregate::{Definition, Dropped};
+use anabranch_core::aggregate::{DEFINITION_BYTES, Definition, Dropped};
 use anabranch_core::declared::Declare;
+use anabranch_core::json::vet;
 use anabranch_engine::shard::Shard;
 use anabranch_proto::{convert, v1};
 use anabranch_views::read::Target;
@@ -15,7 +16,35 @@ use crate::Api;
 use crate::declare::declaring;
 use crate::read::token_of;
 
+/// Reads the definition of a request.
+pub(super) fn read(text: &[u8]) -> Result<Definition, Status> {
+    vet(text, DEFINITION_BYTES, 2).map_err(|unfit| wrong(&unfit))?;
+    let json = serde_json::from_slice(text)
+        .map_err(|error| wrong(&format!("is not valid JSON: {error}")))?;
+    Definition::from_json(&json).map_err(|bad| wrong(&bad))
+}
+
+fn wrong(problem: &dyn std::fmt::Display) -> Status {
+    convert::invalid("definition", &problem.to_string(), 0, 0)
+}
+
 impl Api {
+    /// Refuses a new version with a statement that can never succeed.
+    pub(super) async fn check_statements(
+        &self,
+        request: &Request<v1::DefineRequest>,
+        next: &Definition,
+    ) -> Result<(), Status> {
+        let Err(bad) = next.check_new() else { return Ok(()) };
+        let first = self.gateway.shards().first();
+        let (known, _) = self.known_definition(first, request.get_ref(), &next.category).await?;
+        if known.is_some_and(|known| known.version >= next.version) {
+            Ok(())
+        } else {
+            Err(wrong(&bad))
+        }
+    }
+
     /// Refuses the next version of a definition if stored operations or events would stop counting.
     pub(super) async fn check_nothing_dropped(
         &self,
@@ -98,13 +127,13 @@ impl Api {
         let (known, seen) =
             self.known_definition(shard, request.get_ref(), &definition.category).await?;
         if let Some(known) = known {
-            let is_merged_into = async {
-                let is_declared = || shard.aggregates().is_declared(definition);
-                Ok::<_, Status>(
-                    known.version == definition.version && is_declared().await.map_err(refused)?,
-                )
-            };
-            if *known == *definition || is_merged_into.await? {
+            let is_merged_into = known.version == definition.version
+                && *known != *definition
+                && shard.aggregates().is_declared(definition).await.map_err(refused)?;
+            if is_merged_into {
+                check_in_force(&known, definition)?;
+            }
+            if is_merged_into || *known == *definition {
                 let target = Target::Stream(Definition::stream_of(&known.category));
                 return Ok(v1::DefineResponse {
                     repeated: true,
@@ -120,6 +149,29 @@ impl Api {
         (response.dot, response.session_token) = (appended.first, appended.session_token);
         Ok(response)
     }
+}
+
+/// Refuses a declared definition of which the merge with another one has left something out.
+fn check_in_force(merged: &Definition, declared: &Definition) -> Result<(), Status> {
+    let lacking = merged.lacks_of(declared);
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    let Definition { category, version, .. } = merged;
+    let problem = format!(
+        "is {version}, and was merged with another region's version {version} of {category}. Not in force: {}. Declare \
+         version {} with what you need of both",
+        lacking.join("; "),
+        version.saturating_add(1)
+    );
+    let version = u64::from(*version);
+    Err(convert::invalid_as(
+        Code::FailedPrecondition,
+        "definition.version",
+        &problem,
+        version,
+        version,
+    ))
 }
 
 /// Refuses a changed definition that does not have a higher version.

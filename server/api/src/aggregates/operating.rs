@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::aggregate::{
-    Action, Definition, EVENT_TYPE, Kind, OPERATIONS, Operation, Operations, State,
+    Action, Definition, EVENT_TYPE, Kind, OPERATIONS, Operation, Operations, State, VALUE_BYTES,
 };
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::event::{ProducerTag, category};
 use anabranch_core::format::Feature;
-use anabranch_core::json::Json;
+use anabranch_core::json::{Json, Unfit, vet};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, EventId, ProducerId, RegionName, rights};
 use anabranch_engine::gateway::seen_in;
@@ -29,6 +29,9 @@ use crate::refusal::write_lost;
 /// Member of a payload with the hash of the operations as they were sent. It is there if the same request could
 /// give another payload later, because a list or the set of regions has changed.
 const ASKED: &str = "asked";
+
+/// Most JSON tokens of an operation without its value.
+const TOKENS_BESIDE_VALUE: usize = 64;
 
 /// Event that carries operations.
 pub(super) struct Prepared {
@@ -207,6 +210,15 @@ fn check_count(count: usize) -> Result<(), Status> {
 fn parse(operations: &[String]) -> Result<Vec<Json>, Status> {
     check_count(operations.len())?;
     let parse = |(nth, text): (usize, &String)| {
+        vet(text.as_bytes(), VALUE_BYTES + TOKENS_BESIDE_VALUE, 1).map_err(
+            |unfit| match unfit {
+                Unfit::TooLarge { bytes, .. } => wrong(
+                    nth,
+                    &format!("has {bytes} bytes, and its value may have at most {VALUE_BYTES}"),
+                ),
+                unfit => wrong(nth, &unfit.to_string()),
+            },
+        )?;
         serde_json::from_str(text)
             .map_err(|error| wrong(nth, &format!("is not valid JSON: {error}")))
     };

@@ -98,6 +98,7 @@ pub(super) fn wire(shown: Shown) -> v1::Aggregate {
         value: Json::Object(shown.value).to_string().into(),
         events: shown.events,
         bad_events: shown.bad,
+        absent: !shown.exists,
         ordered: shown.ordered.map(|ordered| v1::OrderedCounts {
             settled_events: ordered.settled_events,
             settled_bad_events: ordered.settled_bad,

@@ -3,15 +3,16 @@
 mod condition;
 mod definition;
 pub mod losers;
+pub mod observed;
 mod operation;
 mod show;
 
 use std::io::{self, Write};
 
 use anabranch_client::field::ExactAggregate;
-use anabranch_client::{AggregateRef, Operation, ReadError, Session};
+use anabranch_client::{AggregateRef, Operation, ReadError};
 use anabranch_core::event::category;
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow};
 
 use super::Exit;
 use super::append;
@@ -19,6 +20,7 @@ use super::connect::{Connect, explain};
 use super::read::written;
 use super::stop::Stop;
 use condition::Condition;
+use observed::Observed;
 
 /// Work with aggregates: the current state of each stream, computed from its events by the nodes
 ///
@@ -142,8 +144,8 @@ pub struct Do {
     /// more
     #[arg(long)]
     own_rights: bool,
-    /// Refer to the aggregate as the session has seen it. Indexes then refer to the list as the session has
-    /// read it, and `remove` removes only the elements that the session has seen
+    /// Refer to the aggregate as the session has last read it, with its own changes. Indexes then refer to that
+    /// list, and `remove` removes only the elements that the session has seen
     #[arg(long, requires = "session_file")]
     observed: bool,
     /// Print the result as JSON
@@ -170,14 +172,23 @@ async fn get(args: Get) -> Result<Exit> {
     let aggregate = args.parts.of(client.aggregate(&args.stream));
     let asked =
         if args.is_final { aggregate.get_final_exact().await } else { aggregate.get_exact().await };
-    print(&asked.map_err(why)?, args.json)?;
+    let shown = asked.map_err(why)?;
+    print(&shown, args.json)?;
+    let mut observed = Observed::of(args.connect.kept(), client.session())?;
+    observed.read(&shown.rounded);
+    observed.save()?;
+    if shown.rounded.events > 0 && !args.is_final && matches!(aggregate.exists().await, Ok(false)) {
+        eprintln!("the aggregate does not exist: all its events are deleted, expired or forgotten");
+    }
     losers::warn(&client, category(&args.stream)).await;
     Ok(Exit::Done)
 }
 
 async fn watch(args: Watch) -> Result<Exit> {
     let mut stop = Stop::listen()?;
-    let mut watch = args.parts.of(args.connect.client().await?.aggregate(args.stream)).watch();
+    let client = args.connect.client().await?;
+    let mut observed = Observed::of(args.connect.kept(), client.session())?;
+    let mut watch = args.parts.of(client.aggregate(args.stream)).watch();
     let mut shown = 0;
     loop {
         let next = tokio::select! {
@@ -187,6 +198,8 @@ async fn watch(args: Watch) -> Result<Exit> {
         };
         let aggregate = next.context("the watch ended")?.map_err(why)?;
         shown += 1;
+        observed.read(&aggregate.rounded);
+        observed.save()?;
         if !print(&aggregate, args.json)? || shown == args.limit {
             return Ok(Exit::Done);
         }
@@ -194,7 +207,9 @@ async fn watch(args: Watch) -> Result<Exit> {
 }
 
 async fn query(args: Query) -> Result<Exit> {
-    let mut query = args.connect.client().await?.query(args.category);
+    let client = args.connect.client().await?;
+    let mut observed = Observed::of(args.connect.kept(), client.session())?;
+    let mut query = client.query(args.category);
     for Condition { field, comparison, value } in args.conditions {
         query = query.where_exact(field, comparison, &value);
     }
@@ -220,8 +235,10 @@ async fn query(args: Query) -> Result<Exit> {
         if !written(writeln!(io::stdout(), "{line}"))? {
             break;
         }
+        observed.read(&aggregate.rounded);
         (shown, last) = (shown + 1, aggregate.rounded.stream);
     }
+    observed.save()?;
     Ok(Exit::Done)
 }
 
@@ -231,15 +248,12 @@ const PAGE_MAX: usize = 1000;
 async fn operate(args: Do) -> Result<Exit> {
     let client = args.connect.client().await?;
     let mut operate = client.aggregate(&args.stream).operate(args.operations);
+    let observed = Observed::of(args.connect.kept(), client.session())?;
     if args.observed {
-        let seen = client.session().token();
-        ensure!(
-            seen != Session::new().token(),
-            "nothing was written: the session has seen nothing; run `aggregate get` with it first"
-        );
-        operate = operate.observed(seen);
+        operate = operate.observed(observed.token(&args.stream, client.session())?);
     }
     let outcome = operate.own_rights_only(args.own_rights).await;
+    observed.wrote(&args.stream, &outcome);
     append::tell(&args.stream, outcome, args.json)
 }
 

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::Exit;
 use super::aggregate::DEFINE_ONE;
+use super::aggregate::observed::Observed;
 use super::connect::{Connect, explain};
 use super::print::clean;
 use super::query::Unless;
@@ -133,7 +134,12 @@ pub async fn run(args: Args) -> Result<Exit> {
     if let Some(condition) = condition {
         append = append.condition(condition);
     }
-    match (append.await, args.timer) {
+    let observed = Observed::of(args.connect.kept(), client.session())?;
+    let outcome = append.await;
+    if args.timer.is_none() {
+        observed.wrote(&args.stream, &outcome);
+    }
+    match (outcome, args.timer) {
         (Ok(_), Some(id)) if !args.json => {
             println!("{}", clean(&format!("the timer {id} of {} is scheduled", args.stream)));
             Ok(Exit::Done)

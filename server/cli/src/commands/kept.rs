@@ -35,6 +35,11 @@ impl KeptSession {
         self.session_file.is_some()
     }
 
+    /// Returns the file of the session.
+    pub fn file(&self) -> Option<&Path> {
+        self.session_file.as_deref()
+    }
+
     /// Saves the session as it is, also if the file covers more.
     pub fn overwrite(&self) -> Result<()> {
         self.session_file.iter().try_for_each(|file| replace(file, &self.session.token()))

@@ -158,8 +158,7 @@ fn a_newer_version_counts_again_and_a_watch_shows_each_change() {
     let counted = [&shown["events"], &shown["bad_events"], &shown["value"]["on_hand"]];
     assert_eq!(counted, [2, 1, 5], "a g-counter only grows");
     let listed = aggregates.done(&["list", "stock"]);
-    let head =
-        "stock version 1: serving; 2 events, 1 of them bad and left out\n  the last bad one: eu/";
+    let head = "stock version 1: serving; 2 events, 1 of them bad\n  the last bad one: eu/";
     assert!(listed.starts_with(head), "{listed}");
 
     assert!(aggregates.define(&stock(2, "pn-counter")).status.success());

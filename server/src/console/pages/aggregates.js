@@ -80,10 +80,10 @@ function names({ definitions, aggregates }, { category, stream, more }) {
   const served = definitions.find((definition) => definition.category === category);
   return h("aside", { class: "names", "aria-label": "Aggregates" },
     h("nav", { class: "choice", "aria-label": "Categories" }, tabs),
-    served?.bad_events > 0 && h("p", { class: "quiet" }, `Left out: ${count(served.bad_events, "bad event")}.`),
+    served?.bad_events > 0 && h("p", { class: "quiet" }, `Not fully applied: ${count(served.bad_events, "bad event")}.`),
     served?.skipped_operations > 0 && h("p", { class: "quiet" }, `Skipped: ${count(served.skipped_operations, "operation")} on fields that version ${served.version} lacks.`),
     aggregates?.aggregates.length ? h("ul", {}, aggregates.aggregates.map(link))
-      : h("p", { class: "quiet" }, aggregates ? "This category has no streams yet." : ""),
+      : h("p", { class: "quiet" }, aggregates ? "This category has no aggregates." : ""),
     aggregates?.next && h("button", { type: "button", onclick: more }, "More"));
 }
 

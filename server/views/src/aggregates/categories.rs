@@ -16,6 +16,8 @@ pub(super) struct Category {
     pub(super) serving: Option<Arc<Projection>>,
     /// Aggregates of a newer definition. They take over when they have seen as many events.
     pub(super) building: Option<Arc<Projection>>,
+    /// Statements that the merge of the newest declarations has left out.
+    pub(super) dropped: Vec<String>,
 }
 
 impl Board<Categories> {

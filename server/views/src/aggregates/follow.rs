@@ -110,7 +110,13 @@ impl<V: View> Follower<V> {
             self.put_up(definition)?;
         }
         self.catalog = catalog;
+        self.catalog.iter().for_each(|definition| self.show_dropped(&definition.category));
         Ok(())
+    }
+
+    fn show_dropped(&self, name: &str) {
+        let dropped = self.catalog.dropped(name);
+        self.board.change(|all| all.get_mut(name).map(|category| category.dropped = dropped));
     }
 
     /// Begins to build the aggregates of a definition. The older ones are served until the new ones are
@@ -290,6 +296,7 @@ impl<V: View> Follower<V> {
                 let version = definition.version;
                 tracing::info!(shard = %self.shard, category, version, "building aggregates for a new definition");
                 self.put_up(&definition)?;
+                self.show_dropped(category);
             }
             Ok(None) => {
                 let dot = &seen.dot;

@@ -33,6 +33,7 @@ mod writing;
 pub use error::AggregateError;
 pub use projection::{Page, Parts, Shown, ShownOrdered, Tally};
 pub use residence::Residence;
+pub(crate) use seen::each;
 
 use std::sync::Arc;
 
@@ -75,6 +76,8 @@ pub struct DefinitionStatus {
     pub tally: Tally,
     /// Progress of the ordered fields, if there are any.
     pub settled: Option<SettledStatus>,
+    /// Statements that the merge of concurrent declarations has left out.
+    pub dropped: Vec<String>,
 }
 
 /// Progress of ordered fields.
@@ -149,15 +152,18 @@ impl<V: View> Aggregates<V> {
     pub fn definitions(&self) -> Vec<DefinitionStatus> {
         let projections = self.board.look(|categories| {
             let both = |category: &Category| {
-                [(true, category.serving.clone()), (false, category.building.clone())]
+                let Category { serving, building, dropped } = category;
+                let of_served = if building.is_some() { Vec::new() } else { dropped.clone() };
+                [(true, serving.clone(), of_served), (false, building.clone(), dropped.clone())]
             };
             categories.values().flat_map(both).collect::<Vec<_>>()
         });
-        let status = |(serving, projection): (bool, Option<Arc<Projection>>)| {
+        let status = |(serving, projection, dropped): (bool, Option<Arc<Projection>>, _)| {
             let projection = projection?;
             Some(DefinitionStatus {
                 definition: Arc::clone(projection.definition()),
                 serving,
+                dropped,
                 position: projection.next(),
                 tally: projection.tally(),
                 settled: projection.settled().map(|settled| SettledStatus {

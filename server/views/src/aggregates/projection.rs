@@ -27,9 +27,9 @@ use crate::read::View;
 pub struct Tally {
     /// Number of events.
     pub events: u64,
-    /// Number of bad events among them. These were left out.
+    /// Number of bad events among them.
     pub bad: u64,
-    /// The last event that was left out, and the reason.
+    /// The last bad event, and the reason.
     pub last_bad: String,
     /// Number of operations on fields that the definition lacks.
     pub skipped: u64,
@@ -73,8 +73,10 @@ pub struct Shown {
     pub version: u32,
     /// Number of the stream's events in the aggregate, bad and deleted ones included.
     pub events: u64,
-    /// Number of events that were left out of the merged fields.
+    /// Number of events that are bad for the merged fields.
     pub bad: u64,
+    /// False if the stream has no events, or only deleted ones.
+    pub exists: bool,
     /// The fields.
     pub value: Map,
     /// The parts that the reader only tests.
@@ -113,6 +115,7 @@ impl Shown {
             version: definition.version,
             events: merged.state.events(),
             bad: merged.state.bad(),
+            exists: merged.state.exists(),
             value: merged.state.select(definition, &parts.shown),
             tested: merged.state.select(definition, &parts.tested),
             ordered: None,
@@ -147,11 +150,11 @@ pub struct Page {
 pub struct ShownOrdered {
     /// Events of the stream that are settled.
     pub settled_events: u64,
-    /// Bad events among the settled ones. These were left out.
+    /// Bad events among the settled ones.
     pub settled_bad: u64,
     /// Events of the stream in the tentative value: the settled ones and those after them.
     pub tentative_events: u64,
-    /// Bad events among the tentative ones. These were left out.
+    /// Bad events among the tentative ones.
     pub tentative_bad: u64,
 }
 
@@ -178,7 +181,7 @@ struct Folding {
 /// the smaller bytes.
 const SETTLED: u8 = 2;
 /// Byte after the counts in the progress. It rises when the same events give other states, so that these are folded again.
-const RULES_VERSION: u8 = 3;
+const RULES_VERSION: u8 = 4;
 /// Most flushes in a row that write nothing.
 const POSTPONED_MAX: u32 = 30;
 /// Bytes of states after which a page ends.

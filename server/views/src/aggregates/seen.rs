@@ -12,9 +12,9 @@ use anabranch_log::store::{BundleSlice, PlacedEvent, Store, StoreError};
 use super::{READ_BYTES, READ_EVENTS};
 
 /// An event with everything that a fold needs to know about its origin.
-pub(super) struct Seen {
+pub(crate) struct Seen {
     pub(super) position: u64,
-    pub(super) revision: u64,
+    pub(crate) revision: u64,
     pub(super) dot: Dot,
     pub(super) event: EventView,
     stamp: Stamp,
@@ -29,7 +29,7 @@ impl Seen {
         let place = places.of(&self.dot.origin, self.dot.seq, self.stamp);
         (place, self.stamp, &self.dot)
     }
-    pub(super) fn input(&self) -> Input<'_> {
+    pub(crate) fn input(&self) -> Input<'_> {
         Input {
             dot: &self.dot,
             stamp: self.stamp,
@@ -45,7 +45,7 @@ impl Seen {
 }
 
 /// Calls `take` with the events among `revisions` of a stream, until it returns false. Purged events are missing.
-pub(super) fn each(
+pub(crate) fn each(
     store: &Store,
     stream: &str,
     mut revisions: Range<u64>,

@@ -8,7 +8,7 @@
 //! After a start, the follower therefore goes back to the oldest of them ([`rewind`]).
 //!
 //! Policies and resolutions are events, so every region has the same ones. A row does not say which event
-//! won: that is decided when a reader asks ([`standing`]).
+//! won: that is decided when a reader asks ([`standing`], [`ranked`]).
 //!
 //! The same walk finds the [`breaches`] of conditions, with the help of [`notes`]. A [`page`] has both kinds.
 
@@ -19,6 +19,7 @@ mod found;
 mod needed;
 mod notes;
 mod page;
+mod ranked;
 mod recents;
 mod rewind;
 mod rows;
@@ -54,6 +55,7 @@ use crate::read::{NotCovered, Snapshot, Target, View, await_covered, cut_at, fir
 use crate::states::SharedStates;
 use follow::Follower;
 use found::Found;
+use ranked::Ranked;
 use rows::{Keys, Row};
 
 /// Largest number of rows that are looked at for one page.
@@ -138,11 +140,13 @@ pub struct Conflicts<V> {
 }
 
 /// The conflicts of one order.
+#[derive(Clone)]
 struct Side {
     order: ReadOrder,
     board: Arc<Board<Found>>,
     states: Arc<SharedStates>,
     keys: Keys,
+    ranked: Arc<Ranked>,
 }
 
 impl<V: View> Conflicts<V> {
@@ -160,6 +164,7 @@ impl<V: View> Conflicts<V> {
             board: Arc::new(Board::new()),
             states: Arc::clone(states),
             keys: Keys::new(shard, order),
+            ranked: Arc::default(),
         };
         let regional = side(ReadOrder::Regional);
         let global = side(ReadOrder::Global);
@@ -251,7 +256,7 @@ impl<V: View> Conflicts<V> {
         let query = query.clone();
         let page = move |side: &Side| {
             if let Some(from) = query.from.or(side.place_of(query.after.as_ref())?) {
-                return Ok(side.page(&query, &after, from)?);
+                return side.page(&*view, &query, &after, from);
             }
             let position = match order {
                 ReadOrder::Global => after.events(),
@@ -267,7 +272,7 @@ impl<V: View> Conflicts<V> {
                     from
                 }
             };
-            Ok(side.page(&query, &after, Place::before(position))?)
+            side.page(&*view, &query, &after, Place::before(position))
         };
         self.read(order, end, deadline, page).await
     }
@@ -285,7 +290,8 @@ impl<V: View> Conflicts<V> {
     ) -> Result<Vec<Option<Concurrency>>, ConflictError> {
         // Rivals, policies and resolutions may come after the events.
         let end = events.iter().map(|event| event.position + 1).fold(self.end(order), u64::max);
-        let read = move |side: &Side| Ok(standing::of_events(side, &events)?);
+        let view = Arc::clone(&self.view);
+        let read = move |side: &Side| standing::of_events(side, &*view, &events);
         self.read(order, end, deadline, read).await
     }
 
@@ -367,15 +373,6 @@ fn ends_in_gaps(view: &impl View, cut: &Context, start: u64) -> Result<bool, Sto
     Ok(position > start && cut_at(store, &Snapshot::of(view), position)?.covers(cut))
 }
 
-impl Clone for Side {
-    fn clone(&self) -> Self {
-        let Self { order, board, states, keys } = self;
-        let board = Arc::clone(board);
-        let states = Arc::clone(states);
-        Self { order: *order, board, states, keys: keys.clone() }
-    }
-}
-
 impl Side {
     /// Returns a value that changes whenever all conflicts are given up.
     fn life(&self) -> (u64, u64) {
@@ -420,7 +417,8 @@ impl Side {
         })
     }
 
-    fn show(&self, row: &Row, cursor: Cursor) -> Result<Shown, StateError> {
+    /// Returns a row with its outcome by the events in `walked`.
+    fn show(&self, view: &impl View, row: &Row, walked: &Context) -> Result<Shown, ConflictError> {
         let conflict = &row.conflict;
         let policy = self.policy(&conflict.stream);
         let dot = conflict.events.newest();
@@ -435,15 +433,23 @@ impl Side {
         // If one of several events in a bundle wins, it stands for all of them.
         let own = named.filter(|dot| conflict.events.holds(&dot.origin, dot.seq));
         let asked = own.unwrap_or(&dot);
+        let Conflict { stream, events, against } = conflict;
+        let (standing, winner) =
+            self.ranked.with(view, (stream, &policy), walked, |ranked| match ranked {
+                Some(outcomes) => (outcomes.standing(events, against), outcomes.winner(conflict)),
+                None => {
+                    (policy.standing(asked, stamp, against, named), policy.winner(conflict, named))
+                }
+            })?;
         Ok(Shown {
-            standing: policy.standing(asked, stamp, &conflict.against, named),
-            winner: policy.winner(conflict, named),
+            standing,
+            winner,
             resolved_by: resolved.as_ref().map(|resolved| resolved.by.clone()),
             conflict: conflict.clone(),
             breach: None,
             position: row.position,
             policy,
-            cursor,
+            cursor: row.cursor(self.order),
         })
     }
 }

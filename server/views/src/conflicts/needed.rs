@@ -4,6 +4,8 @@
 //! conflict keeps all its events, so a search of the purged log finds it unchanged.
 //! The events that are concurrent with those stay too. So each of them had all purged events of its stream before it, and
 //! its revision in its own region can still be worked out. KurrentDB's links need that.
+//! Under a policy that ranks events, an outcome depends on the conflicts before it. There, all events stay back to a
+//! moment without a conflict.
 //!
 //! A commit of a Kafka producer that is interrupted looks for the records that it has copied. Their stubs stay until it ends.
 
@@ -23,8 +25,8 @@ use anabranch_log::store::{Store, StoreError};
 use tokio::time::Instant;
 
 use super::{ConflictError, Conflicts, LOOKED_AT_MAX, Side};
-use crate::read::View;
 use crate::read::groups::by_dots;
+use crate::read::{View, revisions, revisions_in, visit};
 
 /// Type of the event with which a commit of a Kafka producer begins.
 pub const COMMIT_BEGAN: &str = "CommitBegan";
@@ -118,6 +120,23 @@ fn before_rivals(
     Ok(cuts)
 }
 
+/// Returns the part of `cut` that every event of a stream outside of that part holds. Waits for the disk.
+fn before_conflicts(
+    view: &impl View,
+    stream: &str,
+    mut cut: Context,
+) -> Result<Context, StoreError> {
+    let mut end = view.region(|region| revisions(region, stream));
+    loop {
+        let start = revisions_in(view, stream, &cut, end);
+        if start == end {
+            return Ok(cut);
+        }
+        visit(view.store(), stream, start..end, |one| cut = cut.meet(&one.held()))?;
+        end = start;
+    }
+}
+
 fn runs(conflict: &Conflict) -> impl Iterator<Item = &Run> {
     conflict.against.iter().chain([&conflict.events])
 }
@@ -166,13 +185,17 @@ impl<V: View> Conflicts<V> {
             let find = move |side: &Side| Ok(Rivals::of(side, &horizon, &deleted)?);
             rivals.push(self.read(order, end, deadline, find).await?);
         }
-        let view = Arc::clone(&self.view);
+        let (view, side) = (Arc::clone(&self.view), self.regional.clone());
         blocking(move || {
             let log_topics = view.region(|region| {
                 let homed = region.homes().categories().map(|(name, _)| name.to_owned());
                 homed.filter(|name| log_partitions(region, name).is_some()).collect()
             });
-            let before_rivals = before_rivals(view.store(), &rivals)?;
+            let mut before_rivals = before_rivals(view.store(), &rivals)?;
+            for (stream, cut) in before_rivals.iter_mut().filter(|(of, _)| side.policy(of).ranks())
+            {
+                *cut = before_conflicts(&*view, stream, cut.clone())?;
+            }
             Ok(Needed { rivals, before_rivals, commit: oldest_commit(&*view)?, log_topics })
         })
         .await

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use anabranch_core::conflict::{Conflict, Run, Standing};
+use anabranch_core::conflict::{Conflict, Policy, Run, Standing};
 use anabranch_core::event::category;
 use anabranch_core::{Context, Cursor, ReadOrder};
 use anabranch_log::derived::states::StateError;
 
 use super::breaches::BreachRow;
 use super::rows::Row;
-use super::{LOOKED_AT_MAX, Page, Query, Side};
-use crate::read::Target;
+use super::{ConflictError, LOOKED_AT_MAX, Page, Query, Side};
+use crate::read::{Target, View};
 
 /// Place between two entries of a list. At each position, the breaches come first, then the conflict within the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,23 +68,27 @@ impl Side {
     /// Returns the entries after `from`, except those whose events are all in `after`.
     pub(super) fn page(
         &self,
+        view: &impl View,
         query: &Query,
         after: &Context,
         from: Place,
-    ) -> Result<Page, StateError> {
+    ) -> Result<Page, ConflictError> {
         let order = query.order;
         let (entries, walked) = self.entries(query, from)?;
         let mut more = entries.len() == LOOKED_AT_MAX;
         let mut shown = Vec::new();
         let mut looked_at = None;
+        // Only a resolver leaves a conflict open, and other outcomes may have to be read from the log.
+        let may_be_open = |row: &Row| self.policy(&row.conflict.stream) == Policy::Resolver;
         for entry in entries {
             if shown.len() == query.limit {
                 more = true;
                 break;
             }
             let one = match &entry {
+                Entry::Conflict(row) if query.open_only && !may_be_open(row) => None,
                 Entry::Conflict(row) if is_wanted(query, after, &row.conflict) => {
-                    Some(self.show(row, row.cursor(order))?)
+                    Some(self.show(view, row, &walked)?)
                 }
                 Entry::Breach(row) if is_wanted(query, after, &row.breach.conflict()) => {
                     Some(row.show(self)?)

@@ -7,8 +7,9 @@ use anabranch_core::conflict::{Policy, Resolved, Run, Standing, first_of};
 use anabranch_core::{Dot, Origin, Stamp};
 use anabranch_log::derived::states::StateError;
 
-use super::Side;
 use super::rows::{self, Row};
+use super::{ConflictError, Side};
+use crate::read::View;
 
 /// Largest number of rows that are looked at for the events of one stream on one page of a read.
 const ROWS_MAX: usize = if cfg!(test) { 20 } else { 10_000 };
@@ -49,8 +50,9 @@ pub struct Concurrency {
 /// Returns the concurrency of each event; none for an event without a conflict.
 pub(super) fn of_events(
     side: &Side,
+    view: &impl View,
     events: &[Asked],
-) -> Result<Vec<Option<Concurrency>>, StateError> {
+) -> Result<Vec<Option<Concurrency>>, ConflictError> {
     let mut by_stream: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, event) in events.iter().enumerate() {
         by_stream.entry(&event.stream).or_default().push(at);
@@ -59,14 +61,26 @@ pub(super) fn of_events(
     for (stream, places) in by_stream {
         let of: Vec<_> = places.iter().map(|at| &events[*at]).collect();
         let policy = side.policy(stream);
-        for (at, found_of) in places.iter().zip(of_stream(side, stream, &of, &policy)?) {
+        let mut found_of = of_stream(side, stream, &of, &policy)?;
+        if found_of.iter().any(Option::is_some) {
+            let walked = side.board.look(|found| found.walked.clone());
+            side.ranked.with(view, (stream, &policy), &walked, |outcomes| {
+                let in_conflict = of.iter().zip(&mut found_of).filter_map(|(event, found)| {
+                    Some((Run::of(&event.dot, event.stamp), found.as_mut()?, outcomes?))
+                });
+                for (event, found, outcomes) in in_conflict {
+                    found.standing = outcomes.standing(&event, &found.with);
+                }
+            })?;
+        }
+        for (at, found_of) in places.iter().zip(found_of) {
             found[*at] = found_of;
         }
     }
     Ok(found)
 }
 
-/// Does the same for events of one stream.
+/// Does the same for events of one stream. Under a policy that ranks, their standings only consider their own rivals.
 fn of_stream(
     side: &Side,
     stream: &str,

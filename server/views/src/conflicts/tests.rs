@@ -2,6 +2,7 @@
 
 mod breached;
 mod purged;
+mod ranked;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,6 +49,7 @@ impl Kept {
             board: Arc::new(Board::new()),
             states: Arc::clone(&shared),
             keys: Keys::new(ShardId(0), order),
+            ranked: Arc::default(),
         };
         let regional = side(ReadOrder::Regional);
         let global = side(ReadOrder::Global);

@@ -1,6 +1,8 @@
 //! Ordered fields in several regions that write at the same time. The settled values are those of a
 //! plain fold over the events in order, and they are the same in every region.
 
+use std::collections::BTreeMap;
+
 use std::collections::BTreeSet;
 
 use rand::rngs::SmallRng;
@@ -86,7 +88,7 @@ impl Account {
         let amount = payload["amount"].as_i64().map(i128::from);
         match (made.kind, amount) {
             ("Moved", _) => self.step = (self.step + 1).min(2),
-            (_, None) => return self.bad += 1,
+            (_, None) => self.bad += 1,
             ("Deposited", Some(amount)) => {
                 self.balance += amount;
                 self.high = self.high.max(Some(self.balance));

@@ -284,3 +284,102 @@ fn retries_in_opposite_orders_leave_a_value() {
         assert_eq!(regions.value("f"), wanted);
     }
 }
+
+#[test]
+fn a_write_that_has_seen_one_copy_of_a_removal_has_seen_the_removal() {
+    let add = |by: i64| json!({ "field": "qty", "key": "tea", "do": "increment", "by": by });
+    let remove = json!({ "field": "qty", "key": "tea", "do": "remove-key" });
+    let clear = json!({ "field": "qty", "do": "clear" });
+    for (retried, tea) in [(json!([remove]), 2), (json!([clear]), 2), (json!([remove, add(5)]), 7)]
+    {
+        let mut regions = Regions::new(json!({ "qty": "map of pn-counter, remove-wins" }));
+        regions.send("eu", json!([add(3)]));
+        regions.heal();
+        regions.send("eu", retried.clone());
+        regions.identity -= 1;
+        regions.send("us", retried.clone());
+        regions.send("us", json!([add(2)]));
+        regions.send("asia", json!([add(100)]));
+        assert_eq!(regions.value("qty"), json!({ "tea": tea }), "{retried}");
+    }
+}
+
+#[test]
+fn a_statement_that_fails_takes_nothing_from_the_others() {
+    let mut regions = Regions::new(json!({ "n": "flag" }));
+    let fields = json!({
+        "paid": "ordered from 0", "card": "ordered", "sum": "pn-counter", "cards": "or-set", "lines": "pn-counter",
+    });
+    let statements = [
+        "card = $.card",
+        "paid += $.amount",
+        "cards add $.card",
+        "sum += $.amount",
+        "sum += $.tip",
+        "lines += @item for each $.lines",
+        "paid += @item for each $.lines",
+    ];
+    regions.definition = defined(fields, json!({ "Paid": statements }));
+    regions.append("eu", "Paid", json!({ "amount": 5, "lines": [1, "two"] }));
+    assert_eq!([regions.value("sum"), regions.value("lines")], [5, 0]);
+    let mut ordered = Ordered::new(&regions.definition);
+    let paid = regions.events[0].input();
+    let bad = ordered.apply(&regions.definition, &paid, &Context::new(), &mut Origins::default());
+    assert_eq!(
+        bad.unwrap_err().to_string(),
+        r#""card = $.card": there is no $.card in the payload"#
+    );
+    assert_eq!(ordered.value(&regions.definition)["paid"], json!(5));
+    assert_eq!((regions.state().bad(), ordered.bad()), (1, 1));
+}
+
+#[test]
+fn a_trial_finds_what_a_bad_event_would_lose() {
+    let with = |statements: Json| {
+        defined(json!({ "n": "pn-counter", "who": "or-set" }), json!({ "E": statements }))
+    };
+    let mut regions = Regions::new(json!({ "n": "flag" }));
+    regions.definition = with(json!(["n += $.n", "who add $.who"]));
+    regions.append("eu", "E", json!({ "n": 1 }));
+    assert_eq!(regions.dropped_by(&with(json!(["n += $.n", "who add $.name"]))).unwrap(), "");
+    let dropped = regions.dropped_by(&with(json!(["who add $.who", "n += $.m"])));
+    assert_eq!(dropped.unwrap(), r#"1 event on which "n += $.m" fails"#);
+}
+
+#[test]
+fn an_aggregate_exists_while_it_has_an_event_that_is_not_deleted() {
+    let mut regions = Regions::new(json!({ "n": "pn-counter" }));
+    assert!(!regions.state().exists());
+    regions.append("eu", "$stream-deleted", Json::Null);
+    assert!(!regions.state().exists());
+    regions.append("eu", "Noted", Json::Null);
+    assert!(regions.state().exists());
+}
+
+#[test]
+fn a_new_definition_has_no_statement_that_can_never_succeed() {
+    let check = |statement: &str| {
+        let fields = json!({ "r": "lww-register", "n": "pn-counter" });
+        defined(fields, json!({ "E": [statement] })).check_new().map_err(|bad| bad.to_string())
+    };
+    for (statement, problem) in [
+        (r#"r = $.first + " " + $.last"#, r#"" " is text, but a number is needed there"#),
+        (r#"r = $.nick or "none""#, r#""none" is text, but a boolean is needed there"#),
+        ("n += @region", "@region is text, but a number is needed there"),
+        ("n += 1 when $.n + 1", "$.n + 1 is a number, but a boolean is needed there"),
+        (r#"n += 1 when @time > "noon""#, "a number cannot be compared with text"),
+    ] {
+        assert!(check(statement).unwrap_err().ends_with(problem), "{:?}", check(statement));
+    }
+    assert_eq!(
+        check(r#"r = max($.a, "x") when @region > $.b and not exists $.c or @type != 1"#),
+        Ok(())
+    );
+    let dotted = json!({ "category": "c", "version": 1, "fields": { "n": "flag" }, "on": { "order": { "placed": [] } } });
+    assert!(
+        Definition::from_json(&dotted)
+            .unwrap_err()
+            .to_string()
+            .ends_with(r#"needs quotes: "order.placed""#)
+    );
+}

@@ -128,13 +128,20 @@ pub async fn list(args: List) -> Result<Exit> {
     } else {
         for report in &reports {
             println!("{}", as_text(&report.status, report.skipped_operations));
+            for statement in &report.dropped_statements {
+                println!(
+                    "  not in force, after a merge with another region's version: {}",
+                    clean(statement)
+                );
+            }
         }
     }
     losers::warn(&client, &category).await;
     Ok(Exit::Done)
 }
 
-fn as_json(DefinitionReport { status, skipped_operations, .. }: &DefinitionReport) -> Value {
+fn as_json(report: &DefinitionReport) -> Value {
+    let DefinitionReport { status, skipped_operations, dropped_statements, .. } = report;
     json!({
         "category": status.category,
         "version": status.version,
@@ -146,6 +153,7 @@ fn as_json(DefinitionReport { status, skipped_operations, .. }: &DefinitionRepor
         "bad_events": status.bad_events,
         "last_bad_event": status.last_bad_event,
         "skipped_operations": skipped_operations,
+        "dropped_statements": dropped_statements,
         "settled": status.settled.as_ref().map(|settled| json!({
             "position": settled.position,
             "events": settled.events,
@@ -224,7 +232,7 @@ mod tests {
         assert_eq!(
             as_text(&status, 0),
             "stock version 2: being computed, 1,500 of 4,000 events of the log read; 20 events, \
-             1 of them bad and left out\n  the last bad one: eu/7: there is no $.n \
+             1 of them bad\n  the last bad one: eu/7: there is no $.n \
              in the payload"
         );
     }

@@ -35,7 +35,9 @@ pub fn as_json(ExactAggregate { value, rounded: aggregate }: &ExactAggregate) ->
 pub fn as_line(ExactAggregate { value, rounded: aggregate }: &ExactAggregate) -> String {
     let fields = value.iter().map(|(name, value)| (name.clone(), plain(value)));
     let value = Json::object(fields);
-    clean(&format!("{}  {value}", aggregate.stream))
+    let ordered = aggregate.ordered.map_or(0, |counts| counts.tentative_bad_events);
+    let remark = if aggregate.bad_events + ordered > 0 { "  has bad events" } else { "" };
+    clean(&format!("{}  {value}{remark}", aggregate.stream))
 }
 
 /// Returns a line about the stream, and one line per field.
@@ -55,14 +57,14 @@ pub fn as_text(ExactAggregate { value, rounded: aggregate }: &ExactAggregate) ->
     text
 }
 
-/// Describes the number of events, and how many of them were left out.
+/// Describes the number of events, and how many of them are bad.
 pub fn events(events: u64, bad: u64) -> String {
     let noun = if events == 1 { "event" } else { "events" };
-    let left_out = match bad {
+    let bad = match bad {
         0 => String::new(),
-        bad => format!(", {} of them bad and left out", HumanCount(bad)),
+        bad => format!(", {} of them bad", HumanCount(bad)),
     };
-    format!("{} {noun}{left_out}", HumanCount(events))
+    format!("{} {noun}{bad}", HumanCount(events))
 }
 
 /// Removes the ids of list elements, which are not useful for people.
@@ -111,7 +113,7 @@ mod tests {
         let aggregate = ExactAggregate { value: exact, rounded };
         let text = as_text(&aggregate);
         let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines[0], "stock-1  version 2, 1,200 events, 1 of them bad and left out");
+        assert_eq!(lines[0], "stock-1  version 2, 1,200 events, 1 of them bad");
         assert_eq!(lines[1], r#"  by    {"ada":5,"todos":["milk"]}"#);
         assert_eq!(lines[2], "  n     7");
         assert_eq!(lines[3], r#"  tags  ["a\u{202e}b"]"#);

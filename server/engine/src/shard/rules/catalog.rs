@@ -162,6 +162,35 @@ impl Catalog {
         self.read.get(stream)?.definitions.iter().next().cloned()
     }
 
+    /// Returns the merged definition that a further declaration would give.
+    pub(super) fn definition_after(
+        &self,
+        stream: &str,
+        next: &aggregate::Definition,
+    ) -> Arc<aggregate::Definition> {
+        self.read
+            .get(stream)
+            .map_or_else(|| Arc::new(next.clone()), |read| read.definitions.after(next))
+    }
+
+    /// Returns a declaration of the previous version that `first` has, and that a merge here would need.
+    pub(super) fn lacks_previous(
+        &self,
+        stream: &str,
+        first: &Self,
+    ) -> Option<Arc<aggregate::Definition>> {
+        let [own, first] = [self, first].map(|of| Some(&of.read.get(stream)?.definitions));
+        let (own, first) = (own?, first?);
+        let lowest = own.previous().map(|one| one.version).max().unwrap_or_default();
+        first.previous().find(|one| one.version >= lowest && !own.has(one)).cloned()
+    }
+
+    /// Returns true if a further declaration is new here, and would change the merged definition.
+    pub(super) fn takes_definition(&self, stream: &str, next: &aggregate::Definition) -> bool {
+        let is_known = self.read.get(stream).is_some_and(|read| read.definitions.has(next));
+        !is_known && Some(self.definition_after(stream, next)) != self.definition(stream)
+    }
+
     /// Returns the number of events that [`last`](Self::last) has read of a stream.
     pub(super) fn events_read(&self, stream: &str) -> u64 {
         self.read.get(stream).map_or(0, |read| read.events)

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anabranch_core::aggregate::{self, Definition};
+use anabranch_core::aggregate::Definition;
 use anabranch_core::class::{self, Change, Home, Homes};
 use anabranch_core::conflict::Declaration;
 use anabranch_core::declared::Declare;
@@ -161,16 +161,29 @@ impl Pair<'_> {
         (original, wanted): (&Setting, &Definition),
         (copy, held): (&Setting, &Definition),
     ) {
+        if held == wanted {
+            return;
+        }
+        let stream = &*copy.event.stream;
+        // The first shard skips no version.
+        let next = |of: &Definition| Definition {
+            version: wanted.version.saturating_add(1),
+            ..of.clone()
+        };
+        let both = self.other.definition_after(stream, wanted);
         if held.version > wanted.version {
-            // The first shard skips no version.
-            let next = Definition { version: wanted.version + 1, ..held.clone() };
-            self.adopt(copy, declaring(&next));
-        } else if let Some(both) = extended(wanted, held, &copy.dot) {
-            self.adopt(copy, declaring(&both));
-        } else if held != wanted {
+            self.adopt(copy, declaring(&next(held)));
+        } else if *both == *wanted {
             let is_whole = declared::<Definition>(original).as_ref() == Some(wanted);
             let event = if is_whole { original.event.clone() } else { declaring(wanted) };
             self.overwrite(Some(original), Some(copy), event);
+        } else if let Some(previous) = self.other.lacks_previous(stream, self.first) {
+            self.overwrite(Some(original), Some(copy), declaring(&*previous));
+        } else if self.first.takes_definition(stream, &both) {
+            self.adopt(copy, declaring(&*both));
+        } else {
+            // The shards have different earlier versions, so no merge gives the same in both.
+            self.adopt(copy, declaring(&next(wanted)));
         }
     }
 
@@ -241,17 +254,6 @@ fn has_passed(first: &Catalog, copy: &Dot, stamp: Stamp) -> bool {
         let is_awaited = region.regions().contains(writer) && region.watermark_of(writer) < stamp;
         stamp <= region.watermark() && !is_awaited
     })
-}
-
-/// Returns `later` with the fields that only `earlier` has, if there are any and both have the same version.
-fn extended(later: &Definition, earlier: &Definition, any: &Dot) -> Option<Definition> {
-    let mut catalog = aggregate::Catalog::default();
-    for (stamp, definition) in [(Stamp(0), earlier), (Stamp(1), later)] {
-        let Event { stream, kind, payload, .. } = declaring(definition);
-        catalog.take(any.clone(), stamp, &stream, &kind, &payload).ok()?;
-    }
-    let both = catalog.of(&later.category)?;
-    (both.fields.len() > later.fields.len()).then(|| Definition::clone(both))
 }
 
 fn declared<T: Declare>(Setting { event, .. }: &Setting) -> Option<T> {

@@ -8,8 +8,8 @@ use anabranch_core::declared;
 use anabranch_core::{Chain, ShardId};
 use bytes::Bytes;
 
-/// Last byte of the progress. Without it, the catalog lacks concurrent declarations.
-const VERSION: u8 = 1;
+/// Last byte of the progress. It rises when the catalog needs declarations that it did not keep.
+const VERSION: u8 = 2;
 
 /// Progress of a follower as it was last written.
 #[derive(Default)]
