@@ -6,6 +6,7 @@
 
 mod compare;
 mod lost;
+mod search;
 mod source;
 
 use std::time::Duration;

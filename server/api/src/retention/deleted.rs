@@ -8,7 +8,7 @@ use anabranch_core::happened::SKEW_MS;
 use anabranch_engine::gateway::validate::at_most;
 use anabranch_engine::gateway::{Failed, Pass, Shards};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_log::store::{PlacedEvent, Store, StoreError};
 use anabranch_proto::v1::deleted_ids_response::Stream;
 use anabranch_proto::v1::{DeletedIdsRequest, DeletedIdsResponse};
 use anabranch_views::read::{is_deleted, revisions};
@@ -52,7 +52,10 @@ fn page(
                 deleted.of_stream(&name).is_empty() && deleted.compacted(&name).is_none();
             (is_whole, revisions(region, &name))
         });
-        if !is_whole && page.revision < end && pass.may_on(Verb::Read, &name) {
+        if page.revision < end
+            && pass.may_on(Verb::Read, &name)
+            && (!is_whole || has_lost_end(state.store(), &name, end)?)
+        {
             let store = state.store();
             let mut events =
                 store.read_applied(&name, page.revision, Direction::Forward, room, PAGE_BYTES)?;
@@ -84,6 +87,12 @@ fn page(
         page.revision = 0;
     }
     Ok(page)
+}
+
+/// Returns true if the last event of a stream without deletions is gone, because an operator has given it up.
+fn has_lost_end(store: &Store, stream: &str, end: u64) -> Result<bool, StoreError> {
+    Ok(!store.purged().is_empty()
+        && store.read_applied(stream, end - 1, Direction::Forward, 1, 1)?.is_empty())
 }
 
 /// Returns a bound on the own time of an event with an id. It tells no more than the event's stub.

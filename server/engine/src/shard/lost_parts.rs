@@ -26,6 +26,8 @@ pub(super) enum Remedy {
 pub(super) struct LostParts {
     remedies: Mutex<BTreeMap<u128, Remedy>>,
     not_in_backup: Mutex<BTreeSet<u128>>,
+    /// Parts whose events the backup has only together with some that may have been purged since.
+    only_restorable: Mutex<BTreeSet<u128>>,
     /// Notified of each new remedy.
     pub(super) added: Notify,
 }
@@ -60,6 +62,11 @@ pub enum GiveUpError {
     /// The leader has yet to find that the backup lacks it.
     #[error("the backup may have a copy, which the leader then puts back; see `anabranch status`")]
     MayBeInBackup,
+    /// The backup's events cannot be put back, because purged ones would return with them.
+    #[error(
+        "the backup has these events, from before a purge; restore it (docs/recover/backup-and-restore.md)"
+    )]
+    OnlyRestorable,
     /// The regions would end with different histories.
     #[error(
         "the installation has or had other regions. Run `anabranch regions rebuild` to get the events from them; if they \
@@ -74,26 +81,38 @@ pub enum GiveUpError {
 }
 
 impl Shard {
-    /// Returns the ids of the lost objects whose copies this node could use now.
-    pub fn wanted_copies(&self) -> Vec<u128> {
+    /// Returns the lost parts whose copies this node could use now, with the ids of their objects.
+    pub fn wanted_copies(&self) -> Vec<(u128, Part)> {
         if !self.raft().leadership().borrow().ready || self.state().lost_parts.has_remedies() {
             return Vec::new();
         }
-        self.state().store().lost_parts().iter().filter_map(Part::object_id).collect()
+        let lost = self.state().store().lost_parts().into_iter();
+        lost.filter_map(|part| Some((part.object_id()?, part))).collect()
     }
 
-    /// Takes the backup's chunk for a lost object, or the news that the backup has none.
+    /// Takes the backup's copy of a lost object.
     ///
     /// # Errors
     /// The chunk is damaged.
-    pub fn offer_copy(&self, id: u128, chunk: Option<Bytes>) -> Result<(), SnapshotError> {
-        let lost = &self.state().lost_parts;
-        match chunk.map(Chunk::decode).transpose()? {
-            Some((_, Chunk::Part(copy))) => lost.add(id, Remedy::Copy(commands_in_copy(copy)?)),
-            Some(_) => return Err(SnapshotError::Invalid { what: "the chunk has no part" }),
-            None => drop(lost.not_in_backup.lock().insert(id)),
-        }
+    pub fn offer_copy(&self, id: u128, chunk: Bytes) -> Result<(), SnapshotError> {
+        let (_, Chunk::Part(copy)) = Chunk::decode(chunk)? else {
+            return Err(SnapshotError::Invalid { what: "the chunk has no part" });
+        };
+        self.state().lost_parts.add(id, Remedy::Copy(commands_in_copy(copy)?));
         Ok(())
+    }
+
+    /// Takes the commands that a lost part was made from, or the news that the backup lacks them. Compaction removes their
+    /// deleted payloads again.
+    pub fn offer_commands(&self, id: u128, part: &Part, commands: Option<Vec<Command>>) {
+        let lost = &self.state().lost_parts;
+        match commands {
+            Some(_) if self.state().store().may_have_purged(part) => {
+                _ = lost.only_restorable.lock().insert(id)
+            }
+            Some(commands) => lost.add(id, Remedy::Copy(commands)),
+            None => _ = lost.not_in_backup.lock().insert(id),
+        }
     }
 
     /// Gives the events of a lost object up, unless this is a dry run. Returns their positions. Waits for the archive.
@@ -110,7 +129,12 @@ impl Shard {
             return Err(GiveUpError::Whole);
         }
         if config.has_backup && !state.lost_parts.not_in_backup.lock().contains(&id) {
-            return Err(GiveUpError::MayBeInBackup);
+            let is_found = state.lost_parts.only_restorable.lock().contains(&id);
+            return Err(if is_found {
+                GiveUpError::OnlyRestorable
+            } else {
+                GiveUpError::MayBeInBackup
+            });
         }
         if !state.region(is_alone) {
             return Err(GiveUpError::OtherRegions);

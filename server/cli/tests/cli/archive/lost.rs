@@ -45,6 +45,32 @@ async fn the_leader_writes_it_again_from_the_backup() {
 }
 
 #[tokio::test]
+async fn a_generation_that_began_before_the_move_has_its_events_too() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    let place = dir.path().join("backups");
+    std::fs::create_dir(&place).unwrap();
+    eu.configure(&format!("backup = {{ to = {place:?}, every = \"1s\" }}"));
+    eu.start();
+    fill(&eu, &["first", "second", "third", "newer", "newest"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "third!"));
+    assert!(!place.join("eu/parts").exists());
+    let events = at(&eu, "read --all");
+    eu.stop();
+    let lost = object_with(&archive, "first!");
+    std::fs::remove_file(&lost).unwrap();
+    std::fs::remove_file(object_with(&archive, "third!")).unwrap();
+    eu.start();
+    eventually("the archive is whole", || {
+        let give_up = format!("archive give-up {} --yes", name_of(&archive, &lost));
+        assert!(try_at(&eu, &give_up).is_err());
+        try_at(&eu, "archive verify").is_ok()
+    });
+    begins_with(&eu, "regional", &events);
+}
+
+#[tokio::test]
 async fn a_node_joins_without_it_and_an_operator_gives_its_events_up() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes: [Region; 4] = Region::nodes(dir.path());
@@ -102,6 +128,8 @@ async fn a_backup_after_giving_up_can_be_restored() {
     at(&eu, &format!("archive give-up {} --yes", name_of(&archive, &lost)));
     let (events, backup) = (at(&eu, "read --all"), dir.path().join("backup"));
     assert!(!events.contains("first-1") && events.contains("newest-1"));
+    let updated = client("eu", &eu).update("first-1", |_| vec![event("Noted")]).await;
+    assert_eq!(updated.unwrap().unwrap().revision_of("first-1"), Some(120));
     at(&eu, &format!("backup create {}", backup.display()));
     destroy(&mut eu);
     at(&eu, &format!("restore {} --as installation", backup.display()));

@@ -7,6 +7,7 @@ use anabranch_core::command::PlacedBundle;
 use anabranch_core::{Bundle, Command, Context};
 
 use super::{ArchiveError, Archiver, Found};
+use crate::index::Frontier;
 use crate::store::Store;
 use crate::store::manifest::Part;
 
@@ -14,6 +15,25 @@ impl Part {
     /// Returns the name of its object, if it is in the archive.
     pub fn object_name(&self) -> Option<String> {
         Some(self.object.as_ref()?.name())
+    }
+
+    /// Returns its own commands among those of a log, which also has refused ones. Returns `None` unless they end with its
+    /// chain hashes.
+    pub fn commands_among(&self, log: Vec<Command>) -> Option<Vec<Command>> {
+        let mut frontier = Frontier::clone(&self.start);
+        let mut own = Vec::new();
+        for command in log {
+            let has_gaps = command.bundles().iter().any(|placed| placed.bundle.is_thinned());
+            let is_next =
+                frontier.is_continued_by(&command) && (has_gaps || frontier.accepts(&command));
+            if is_next && frontier.next_position < self.end.next_position {
+                frontier.advance(&command);
+                own.push(command);
+            }
+        }
+        let is_at_end = |(origin, _)| frontier.head(origin) == self.end.head(origin);
+        (frontier.next_position == self.end.next_position && self.end.held().iter().all(is_at_end))
+            .then_some(own)
     }
 
     /// Returns a command with one gap for all its events. Returns `None` if they have several origins, because their order is
@@ -46,6 +66,12 @@ impl Store {
         let entries = Vec::from_iter(archive.lost.lock().keys().copied());
         let part_at = |entry| self.archived_from(entry).filter(|it| it.entries().start == entry);
         entries.into_iter().filter_map(part_at).collect()
+    }
+
+    /// Returns false if surely none of the part's events is purged.
+    pub fn may_have_purged(&self, part: &Part) -> bool {
+        let held = part.held();
+        !held.start.covers(&self.purged().meet(&held.end))
     }
 
     /// Returns true if the archive says that the object of a part is missing, or gives other bytes for it.
