@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use anabranch_log::archive::Claim;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::list::PaginatedListOptions;
@@ -59,6 +60,16 @@ impl Place {
         };
         let used = used.await;
         place.remove(file).await.and(used)
+    }
+
+    /// Returns the claims in a region's part of an address. Does not wait long.
+    pub async fn claims_briefly(address: &str, region: &str) -> Result<Vec<Bytes>, Error> {
+        const BYTES_MAX: u64 = 64 * 1024;
+        let (place, mut claims) = (Self::open_briefly(address)?.child(region), Vec::new());
+        for file in place.files().await?.iter().filter(|file| Claim::life_of(file).is_some()) {
+            claims.push(place.get(file, BYTES_MAX).await?);
+        }
+        Ok(claims)
     }
 
     /// Returns true if an address has a file. Does not wait long.

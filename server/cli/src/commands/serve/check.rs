@@ -173,7 +173,18 @@ pub async fn surroundings(config: &Config, valid: &ValidConfig) -> Vec<String> {
     ];
     let stores = stores.map(|(key, address, write)| store(key, address, valid, write));
     warnings.extend(join_all(stores).await.into_iter().flatten());
+    warnings.extend(foreign_archive(config, valid).await);
     warnings
+}
+
+/// Warns if only other nodes have claimed the archive's place, such as those of another installation.
+async fn foreign_archive(config: &Config, valid: &ValidConfig) -> Option<String> {
+    let address = &config.archive.as_ref().filter(|_| has_used_archive(config, valid))?.to;
+    let claims = Place::claims_briefly(address, valid.region().as_str()).await.ok()?;
+    let others: Option<Vec<_>> =
+        claims.iter().map(|file| config.claim().check(Some(file)).err()).collect();
+    let other = others?.pop()?;
+    Some(format!("archive.to = {address}: either the address is wrong, or {other}"))
 }
 
 fn certificate(config: &Config, valid: &ValidConfig) -> Vec<String> {

@@ -406,6 +406,11 @@ async fn the_check_fails_for_an_address_that_lacks_the_archive() {
     refused(&eu, "serve --check", "failed to open the directory");
     std::fs::create_dir(typo).unwrap();
     refused(&eu, "serve --check", "it lacks eu/marker");
+    let other = archive.with_file_name("archvie").join("eu");
+    std::fs::create_dir(&other).unwrap();
+    std::fs::write(other.join("marker"), "").unwrap();
+    std::fs::write(other.join("claim-1"), "staging\nother:1 other:2\n").unwrap();
+    refused(&eu, "serve --check --strict", "belongs to the nodes at other:2");
 }
 
 #[tokio::test]
