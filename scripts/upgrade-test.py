@@ -31,9 +31,10 @@ PORT = int(os.environ.get("UPGRADE_PORT", "21000"))
 PATIENCE_SECONDS = 180
 FRACTION = {"category": "shop", "version": 1, "fields": {"price": "pn-counter"}, "on": {"Sold": ["price += 4.99"]}}
 # The newest format, a command that needs it, and a read of what that writes.
-NEW_FORMAT = 4
-NEW_FEATURE = "kafka create ledger --min-regions 2"
-READ_FEATURE = "read --stream $kafka.topic-ledger"
+NEW_FORMAT = 5
+NEW_FEATURE = "aggregate define profile.json"
+READ_FEATURE = "read --stream $definition-profile"
+DOCUMENT = {"category": "profile", "version": 1, "fields": {"settings": "document"}}
 
 Node = tuple[str, int]
 
@@ -172,7 +173,7 @@ class Drill(Regions):
 
     def go_back_too_late(self) -> None:
         for node in [("eu", 2), ("us", 2)]:
-            self.succeeds([node], READ_FEATURE, "ledger@0")
+            self.succeeds([node], READ_FEATURE, "profile@0")
             self.restart(node, self.old)
             assert self.running[node].wait(PATIENCE_SECONDS) != 0
             print(f"  the last release on {name(node)}: {Path(f'{name(node)}.log').read_text().splitlines()[-1]}")
@@ -211,6 +212,7 @@ class Drill(Regions):
         for key in ("disk.key", "master.key"):
             Path(key).write_text(os.urandom(32).hex())
         Path("shop.json").write_text(json.dumps(FRACTION))
+        Path("profile.json").write_text(json.dumps(DOCUMENT))
         for node in NODES:
             self.restart(node, self.old)
         with ThreadPoolExecutor(len(REGIONS)) as pool:

@@ -208,6 +208,7 @@ paths:
       operationId: listAggregates
       summary: List aggregates by stream
       parameters:
+        - {name: where, in: query, description: "Conditions that must all hold, such as `left < 3`.", schema: {type: array, maxItems: 16, items: {type: string}}}
         - $ref: "#/components/parameters/select"
         - $ref: "#/components/parameters/top"
         - $ref: "#/components/parameters/after"
@@ -681,7 +682,8 @@ components:
       required: [operations]
       properties:
         operations: {type: array, minItems: 1, maxItems: 1000, items: {type: object, required: [field, do], properties: {field: {type: string}, do: {type: string}}}}
-        observed: {$ref: "#/components/schemas/Hex", description: "Session token of what the caller had seen."}
+        observed: {$ref: "#/components/schemas/Hex", description: "Session token of the aggregate that the caller has read."}
+        expected_revision: {oneOf: [{type: integer, minimum: 0}, {type: string, enum: [no_stream, exists, any]}]}
         regions: {type: integer, minimum: 1, maximum: 4294967295, description: "Regions that must hold the events before the answer."}
         first_sent_ms_ago: {type: integer, minimum: 0, description: "For a retry, the time since the first attempt."}
         ack: {$ref: "#/components/schemas/Done"}

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
 use super::{Operation, of_category, service};
+use crate::Expect;
 use crate::append::{Append, Appended, Regions, RetryKey};
 use crate::call::Asking;
 use crate::client::Client;
@@ -33,6 +34,7 @@ pub struct Operate {
     stream: String,
     operations: Vec<Operation>,
     observed: Bytes,
+    expected: Expect,
     id: Option<EventId>,
     regions: Regions,
     within: Duration,
@@ -50,6 +52,7 @@ impl Operate {
             stream,
             operations,
             observed: Bytes::new(),
+            expected: Expect::Any,
             id: None,
             regions: Regions(1),
             within: Duration::ZERO,
@@ -67,6 +70,10 @@ impl Operate {
     pub fn observed(mut self, session_token: impl Into<Bytes>) -> Self {
         self.observed = session_token.into();
         self
+    }
+    /// Sets a condition on the stream, as [`Append::expect`] does.
+    pub fn expect(self, expected: Expect) -> Self {
+        Self { expected, ..self }
     }
     /// Sets an id of your own for the event. Operations that are repeated with the same id are applied
     /// only once.
@@ -166,6 +173,8 @@ impl Operate {
             .timeout(self.timeout.saturating_sub(started.elapsed()))
             .retry_elsewhere(self.retry_elsewhere)
             .own_rights_only(self.own_rights_only);
+        let append =
+            if self.expected == Expect::Any { append } else { append.expect(self.expected) };
         self.retry_of.clone().into_iter().fold(append, Append::retry_of)
     }
 
@@ -232,6 +241,7 @@ pub(crate) async fn operate_at(
         producer: append.producer.clone(),
         first_sent_ms_ago: append.first_sent_ms_ago,
         done: append.done.clone(),
+        expectations: append.expectations.clone(),
     });
     request.set_timeout(within);
     Ok(service(node.channel()).operate(request).await?.into_inner())

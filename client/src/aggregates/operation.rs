@@ -42,6 +42,10 @@ impl Operation {
     pub fn set(field: impl Into<String>, value: impl Into<Json>) -> Self {
         Self::new(field, "set").with("value", value)
     }
+    /// Applies a JSON Merge Patch to a document. A member with the value null removes its key.
+    pub fn merge(field: impl Into<String>, patch: impl Into<Json>) -> Self {
+        Self::new(field, "merge").with("value", patch)
+    }
     /// `max` and `min`: replaces the value with `value` if that is larger (`max`) or smaller (`min`).
     pub fn offer(field: impl Into<String>, value: impl Into<Json>) -> Self {
         Self::new(field, "offer").with("value", value)

@@ -37,6 +37,7 @@ pub fn board_fields() -> Json {
         "tally": "pn-counter", "low": "min", "high": "max", "title": "lww-register",
         "choices": "mv-register", "seen": "g-set", "tags": "or-set", "open": "flag",
         LIST: "list", "by": "map of pn-counter", "cart": "map of pn-counter, remove-wins",
+        "notes": "document",
     })
 }
 
@@ -94,8 +95,8 @@ impl Declared {
             let version = self.version;
             let mut json = json!({ "category": category, "version": version, "fields": fields });
             if category == BOARD {
-                // A stored definition names the format that it needs, here for a map in which removal wins.
-                json["format"] = 4.into();
+                // A stored definition names the format that it needs, here for a document.
+                json["format"] = 5.into();
             }
             return json;
         }

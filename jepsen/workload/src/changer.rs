@@ -85,8 +85,20 @@ fn draw_of(rng: &mut SmallRng, field: &str) -> Json {
     let clears = field != "seen" && rng.random_bool(0.1);
     let takes_back = rng.random_bool(0.35);
     let by: i64 = rng.random_range(-4..=6);
+    let field = if field == "low" && by % 2 == 0 || field == "high" && by % 2 != 0 {
+        "notes"
+    } else {
+        field
+    };
     let mut json = match field {
         _ if clears => json!({ "do": "clear" }),
+        "notes" => {
+            let leaf = if takes_back { Json::Null } else { by.into() };
+            let patch =
+                if by < -2 { json!({ "tree": leaf }) } else { json!({ "tree": { word: leaf } }) };
+            json!({ "do": "merge", "value": patch })
+        }
+        "tally" if takes_back => json!({ "do": "set", "value": by }),
         "low" | "high" => json!({ "do": "offer", "value": by }),
         "title" | "choices" => json!({ "do": "set", "value": word }),
         "tags" if takes_back => json!({ "do": "remove", "value": word }),
@@ -162,7 +174,7 @@ mod tests {
             }
             drawn.insert(name(&typist.draw(&mut rng, 3, "x")));
         }
-        // Twelve fields can be cleared. The other operations of all fields together are 21.
-        assert_eq!(drawn.len(), 12 + 21, "{drawn:?}");
+        // Thirteen fields can be cleared. The other operations of all fields together are 23.
+        assert_eq!(drawn.len(), 13 + 23, "{drawn:?}");
     }
 }

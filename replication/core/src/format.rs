@@ -10,7 +10,7 @@ impl Format {
     /// Format of release 0.2.0. A log begins with it, and a node that announces nothing reads no later one.
     pub const BASE: Self = Self(2);
     /// Newest format that this release reads.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
 
     /// Returns true if a log of this format may use a feature.
     pub fn allows(self, feature: Feature) -> bool {
@@ -89,6 +89,12 @@ impl Feature {
     pub const RETRY_DELAYS: Self = Self::new(4, "a retry with a delay");
     /// Events that are scheduled for a later time.
     pub const TIMERS: Self = Self::new(4, "a timer");
+    /// Fields of aggregates that are JSON documents, and their patches.
+    pub const DOCUMENTS: Self = Self::new(5, "a document in an aggregate");
+    /// Operations and statements that set a counter.
+    pub const SET_COUNTERS: Self = Self::new(5, "setting a counter");
+    /// The functions `day`, `month` and `number` in statements.
+    pub const FUNCTIONS: Self = Self::new(5, "this function in a statement");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

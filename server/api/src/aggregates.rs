@@ -380,9 +380,11 @@ fn selection(definition: &Definition, select: &[String], top: u32) -> Result<Sel
         return Err(invalid("select", &problem, SELECTED_MAX as u64, select.len() as u64));
     }
     let mut selection = Selection::default();
-    for (nth, (field, key)) in select.iter().map(|part| Selection::split(part)).enumerate() {
+    for (nth, (field, path)) in
+        select.iter().map(|part| Selection::split(definition, part)).enumerate()
+    {
         let wrong = |problem: String| invalid(&format!("select[{nth}]"), &problem, 0, 0);
-        selection.add(definition, field, key).map_err(wrong)?;
+        selection.add(definition, field, &path).map_err(wrong)?;
     }
     selection.with_top(definition, top as usize).map_err(|problem| invalid("top", &problem, 0, 0))
 }

@@ -20,8 +20,8 @@ pub(super) struct Conditions {
 
 struct Condition {
     field: String,
-    /// Key of a map, or part of another field.
-    member: Option<String>,
+    /// Key of a map, path in a document, or part of another field.
+    members: Vec<String>,
     kind: Kind,
     comparison: Comparison,
     wanted: Value,
@@ -39,7 +39,7 @@ impl Conditions {
         let read = |(nth, condition): (usize, &v1::Condition)| {
             let path = |part: &str| format!("conditions[{nth}].{part}");
             let wrong_field = |problem: String| invalid(&path("field"), &problem, 0, 0);
-            let (name, key) = Selection::split(&condition.field);
+            let (name, mut members) = Selection::split(definition, &condition.field);
             let (name, part) = match name.split_once('.') {
                 Some((field, part)) => match (definition.fields.get(field), part) {
                     (Some(Kind::Ordered(_)), _) | (Some(Kind::BoundedCounter), OVERSOLD) => {
@@ -49,7 +49,7 @@ impl Conditions {
                 },
                 None => (name, None),
             };
-            selection.add(definition, name, key).map_err(wrong_field)?;
+            selection.add(definition, name, &members).map_err(wrong_field)?;
             let kind = definition.fields[name].clone();
             if matches!(kind, Kind::Ordered(_)) && !matches!(part, Some("settled" | "tentative")) {
                 return Err(wrong_field(format!(
@@ -69,8 +69,8 @@ impl Conditions {
             })?;
             let wanted = value_of(&json, is_counter(&kind))
                 .map_err(|error| invalid(&path("value"), &error.to_string(), 0, 0))?;
-            let member = key.or(part).map(str::to_owned);
-            Ok(Condition { field: name.to_owned(), member, kind, comparison, wanted })
+            members.extend(part.map(str::to_owned));
+            Ok(Condition { field: name.to_owned(), members, kind, comparison, wanted })
         };
         let all = wire.iter().enumerate().map(read).collect::<Result<_, _>>()?;
         Ok(Self { all, selection })
@@ -91,22 +91,22 @@ impl Conditions {
 
 impl Condition {
     fn holds_for_field(&self, field: &Json) -> bool {
-        match (&self.member, &self.kind, field) {
-            (Some(member), kind, _) => match field.get(member) {
-                Some(member) => self.holds_for_members(member),
-                None if *kind == Kind::BoundedCounter => self.holds(&0.into()),
-                None => self.comparison == Comparison::NotEqual,
-            },
+        match (&self.members[..], &self.kind, field) {
+            (path @ [_, ..], kind, _) => {
+                match path.iter().try_fold(field, |json, key| json.get(key)) {
+                    Some(member) => self.holds_for_members(member),
+                    None if *kind == Kind::BoundedCounter => self.holds(&0.into()),
+                    None => self.comparison == Comparison::NotEqual,
+                }
+            }
             // A whole map can equal an object.
-            (None, Kind::Map(..), Json::Object(map))
-                if !matches!(self.wanted, Value::Object(_)) =>
-            {
+            ([], Kind::Map(..), Json::Object(map)) if !matches!(self.wanted, Value::Object(_)) => {
                 self.among(map.values().map(|value| self.holds_for_members(value)))
             }
-            (None, Kind::BoundedCounter, _) => {
+            ([], Kind::BoundedCounter, _) => {
                 field.get("value").is_some_and(|value| self.holds(value))
             }
-            (None, ..) => self.holds_for_members(field),
+            ([], ..) => self.holds_for_members(field),
         }
     }
 

@@ -1,8 +1,9 @@
 //! Aggregates and their definitions.
 
 use anabranch_base::hex::to_hex;
-use anabranch_core::aggregate::SELECTED_MAX;
+use anabranch_core::aggregate::{Condition, SELECTED_MAX, Sign};
 use anabranch_engine::gateway::route::decoded;
+use anabranch_proto::v1::condition::Comparison;
 use anabranch_proto::{Message, v1};
 use serde_json::json;
 
@@ -64,12 +65,31 @@ pub(crate) async fn follow(mut call: Call) -> Answer {
     }))
 }
 
+fn condition(text: &str) -> Result<v1::Condition, Failure> {
+    let Condition { part, sign, value } =
+        text.parse().map_err(|problem: String| Failure::invalid("where", problem))?;
+    let comparison = match sign {
+        Sign::Equal => Comparison::Equal,
+        Sign::NotEqual => Comparison::NotEqual,
+        Sign::Less => Comparison::Less,
+        Sign::LessOrEqual => Comparison::LessOrEqual,
+        Sign::Greater => Comparison::Greater,
+        Sign::GreaterOrEqual => Comparison::GreaterOrEqual,
+    };
+    Ok(v1::Condition { field: part, comparison: comparison.into(), value: value.into() })
+}
+
 pub(crate) async fn list(mut call: Call) -> Answer {
     let request = v1::QueryRequest {
         category: call.name.clone(),
         after: call.query.text("after")?.unwrap_or_default(),
         limit: call.query.limit()?,
-        conditions: Vec::new(),
+        conditions: call
+            .query
+            .all("where")
+            .iter()
+            .map(|text| condition(text))
+            .collect::<Result<_, _>>()?,
         select: call.query.all("select"),
         top: top(&mut call)?,
         deadline_ms: call.query.wait_ms()?,
@@ -90,6 +110,7 @@ pub(crate) async fn change(mut call: Call) -> Answer {
     let mut body = body::read(&call.body)?.object(&[
         "operations",
         "observed",
+        "expected_revision",
         "regions",
         "first_sent_ms_ago",
         "ack",
@@ -114,6 +135,7 @@ pub(crate) async fn change(mut call: Call) -> Answer {
         regions: options.regions,
         first_sent_ms_ago: options.first_sent_ms_ago,
         done: options.done,
+        expectations: options.expectations,
         ..v1::OperateRequest::default()
     };
     let appended =

@@ -164,7 +164,7 @@ mod tests {
         let mut value = json!({
             "tally": 5, "low": "z", "high": null, "title": null, "choices": ["a"], "seen": [],
             "tags": ["x"], "open": true, LIST: [{ "id": id, "value": "l" }], "by": {},
-            "cart": {}, "of_0": 0,
+            "cart": {}, "notes": {}, "of_0": 0,
         });
         for (field, shown) in shown.as_object().unwrap() {
             value[field] = shown.clone();

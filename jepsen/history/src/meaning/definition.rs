@@ -53,7 +53,7 @@ impl Definition {
     /// Returns the aggregate of a stream without events.
     pub(super) fn blank(&self) -> Json {
         let blank = |kind: &str| match kind {
-            _ if kind.starts_with("map of") => json!({}),
+            _ if kind.starts_with("map of") || kind == "document" => json!({}),
             _ if kind.starts_with("bounded") => json!({ "rights": {}, "value": 0 }),
             "g-counter" | "pn-counter" => json!(0),
             "max" | "min" | "lww-register" => Json::Null,

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use super::{Operation, list, rights};
 
@@ -30,7 +30,9 @@ fn fits(kind: &str, operation: &Operation<'_>) -> bool {
 fn supports(kind: &str, operation: &Operation<'_>) -> bool {
     let verbs: &[&str] = match without_option(kind) {
         "g-counter" => return operation.verb == "increment" && operation.by() >= 0,
+        "pn-counter" if operation.verb == "set" => return value(operation).is_number(),
         "pn-counter" => &["increment", "earn", "spend", "clear"],
+        "document" => &["merge", "clear"],
         rights::KIND => &["earn", "spend", "pass", "inherit"],
         "max" | "min" => &["offer", "clear"],
         "lww-register" | "mv-register" => &["set", "clear"],
@@ -101,16 +103,24 @@ fn check_plain<'a>(
         members.into_iter().cloned().collect::<Vec<Json>>()
     };
     // Returns the best value. A write replaces the worse ones that its region held.
-    let best = |order: fn(&Json, &Json) -> Ordering| {
+    let best_of = |rest: &All<'_, 'a>, order: fn(&Json, &Json) -> Ordering| {
         let is_replaced = |one: &Operation<'a>| {
             rest.iter().any(|by| by.held(one) && order(value(by), value(one)).is_ge())
         };
-        let kept = living.clone().filter(|one| !is_replaced(one)).collect();
-        let values = whole_or_tied(&rest, kept).into_iter().map(value);
+        let kept =
+            rest.iter().copied().filter(|one| !is_cleared(one) && !is_replaced(one)).collect();
+        let values = whole_or_tied(rest, kept).into_iter().map(value);
         Json::from(values.max_by(|one, other| order(one, other)).cloned())
     };
+    let best = |order| best_of(&rest, order);
     let right = match kind {
-        "g-counter" | "pn-counter" => count(&rest, &clears).into(),
+        "g-counter" | "pn-counter" => {
+            let (sets, changes): (Vec<_>, Vec<_>) =
+                rest.iter().copied().partition(|one| one.verb == "set");
+            let base = best_of(&sets, |_, _| Ordering::Equal).as_i64().unwrap_or_default();
+            (base + count(&changes, &[&clears[..], &sets].concat())).into()
+        }
+        "document" => patched(all),
         rights::KIND => rights::value(all),
         "max" => best(|one, other| rank(one).cmp(&rank(other))),
         "min" => best(|one, other| rank(other).cmp(&rank(one))),
@@ -149,6 +159,18 @@ fn count<'a>(changes: &All<'_, 'a>, clears: &All<'_, 'a>) -> i64 {
     let is_cleared = |one: &Operation<'a>| clears.iter().any(|clear| clear.held_request(one));
     let counting = changes.iter().filter(|one| one.is_first_among(changes) && !is_cleared(one));
     counting.map(|one| if one.verb == "spend" { -one.by() } else { one.by() }).sum()
+}
+
+/// Applies the patches in the order of their stamps, as if no request had been retried.
+fn patched(all: &All<'_, '_>) -> Json {
+    let mut document = json!({});
+    for one in all.iter().filter(|one| one.is_first_among(all)) {
+        match one.verb {
+            "clear" => document = json!({}),
+            _ => json_patch::merge(&mut document, value(one)),
+        }
+    }
+    document
 }
 
 fn value<'a>(operation: &Operation<'a>) -> &'a Json {

@@ -26,7 +26,7 @@ pub fn kinds() -> Vec<String> {
     let forms = |kind: &str| {
         [kind.to_owned(), format!("map of {kind}"), format!("map of {kind}, remove-wins")]
     };
-    PLAIN.into_iter().flat_map(forms).chain(["bounded-counter".into()]).collect()
+    PLAIN.into_iter().flat_map(forms).chain(["bounded-counter".into(), "document".into()]).collect()
 }
 
 /// Returns a definition. All have the field `f` of this type. They differ in the other fields, in the type of
@@ -37,6 +37,9 @@ pub fn definition(rng: &mut SmallRng, version: u32, kind: &str) -> Json {
         json!({ "category": "c", "version": version, "fields": { "f": kind, "g": other } });
     if kind.ends_with("remove-wins") {
         json["format"] = 4.into();
+    }
+    if kind == "document" {
+        json["format"] = 5.into();
     }
     let mut statements = Vec::new();
     for name in ["m", "n"] {
@@ -77,13 +80,29 @@ pub fn operation(rng: &mut SmallRng, kind: &str, shown: &Json, at: usize, region
         }
         "bounded-counter" => json!({ "do": "spend", "by": rights }),
         _ if rng.random_bool(0.04) => json!({ "do": "clear" }),
+        "pn-counter" if by == 1 => json!({ "do": "set", "value": rng.random_range(0..99) }),
         "pn-counter" => json!({ "do": "increment", "by": by - 4 }),
+        "document" => json!({ "do": "merge", "value": patch(rng, 3) }),
         "max" | "min" => json!({ "do": "offer", "value": value }),
         "lww-register" | "mv-register" => json!({ "do": "set", "value": value }),
         "or-set" => json!({ "do": if takes_back { "remove" } else { "add" }, "value": value }),
         "flag" => json!({ "do": if takes_back { "disable" } else { "enable" } }),
         _ => of_list(rng, shown.as_array().map_or(0, Vec::len)),
     }
+}
+
+/// Returns a patch with few different keys, so that changes and removals meet at every level.
+fn patch(rng: &mut SmallRng, levels: u32) -> Json {
+    let member = |_| {
+        let value = match rng.random_range(0..6) {
+            0 => Json::Null,
+            1 => json!([null]),
+            2.. if levels > 1 && rng.random_bool(0.8) => patch(rng, levels - 1),
+            _ => rng.random_range(0..99).into(),
+        };
+        (*["a", "b"].choose(rng).unwrap(), value)
+    };
+    (0..2).map(member).collect()
 }
 
 /// Returns an operation on a list. Insertions at the ends make runs.

@@ -140,8 +140,8 @@ fn run(kind: &str, seed: u64, features: Features) -> Result<(), String> {
 fn run_all(features: Features) {
     let mut failures = Vec::new();
     for (nth, kind) in (0..).zip(draw::kinds()) {
-        // Lists and bounded counters have the most rules.
-        let weight = if ["list", "bounded-counter"].contains(&&*kind) { 5 } else { 1 };
+        // Lists, bounded counters and documents have the most rules.
+        let weight = if ["list", "bounded-counter", "document"].contains(&&*kind) { 5 } else { 1 };
         let seeds = (0..weight * HISTORIES).map(|seed| 1_000_000 * nth + seed);
         let failed = seeds.filter_map(|seed| Some((seed, run(&kind, seed, features).err()?)));
         let shortest = failed.min_by_key(|(_, story)| story.lines().count());

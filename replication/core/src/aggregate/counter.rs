@@ -1,10 +1,12 @@
-//! Counters that can be cleared.
+//! Counters that can be set and cleared.
 
 use std::collections::BTreeMap;
 
+use super::best::{Best, Better};
 use super::copies::Stored;
 use super::memory;
 use super::tag::{Loader, Mark, Place, Tag, Writer, is_stable};
+use super::value::Value;
 use crate::codec::{DecodeError, Put};
 use crate::context::Context;
 use crate::json::Number;
@@ -26,6 +28,8 @@ pub(super) struct Counter {
     parts: BTreeMap<(Mark, u32), Part>,
     /// Number of parts at which to search for stable ones.
     look_at: usize,
+    /// Numbers that the counter was set to. The increments are added to the latest one.
+    base: Option<Box<Best>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,8 +76,19 @@ impl Counter {
         }
     }
 
+    /// Replaces what the setting region held.
+    pub(super) fn set(&mut self, to: Value, place: &Place<'_>, stable: &Context) {
+        self.clear_increments(place);
+        self.base.get_or_insert_default().offer(Better::Later, to, place, stable);
+    }
+
     /// Removes what the clearing region held.
     pub(super) fn clear(&mut self, place: &Place<'_>) {
+        self.clear_increments(place);
+        self.base.iter_mut().for_each(|base| base.clear(place));
+    }
+
+    fn clear_increments(&mut self, place: &Place<'_>) {
         self.settled = Number::ZERO;
         for part in self.parts.values_mut() {
             part.cleared |= part.tags.iter().any(|tag| place.held(tag));
@@ -82,6 +97,10 @@ impl Counter {
 
     /// Adds the parts that every region holds to the settled sum, and drops them.
     pub(super) fn settle(&mut self, stable: &Context) {
+        self.base.take_if(|base| {
+            base.settle(stable);
+            base.is_blank()
+        });
         let settled = &mut self.settled;
         self.parts.retain(|_, part| {
             let is_stable = part.tags.iter().any(|tag| is_stable(tag, stable));
@@ -97,19 +116,24 @@ impl Counter {
     }
 
     pub(super) fn total(&self) -> Number {
-        self.parts.values().fold(self.settled.clone(), |sum, part| part.added_to(sum))
+        let start = match self.base.as_ref().and_then(|base| base.value()) {
+            Some(Value::Number(base)) => self.settled.clone().plus(base),
+            _ => self.settled.clone(),
+        };
+        self.parts.values().fold(start, |sum, part| part.added_to(sum))
     }
     /// Returns true if the counter is as if it had never been written.
     pub(super) fn is_blank(&self) -> bool {
-        self.settled == Number::ZERO && self.parts.is_empty()
+        self.settled == Number::ZERO && self.parts.is_empty() && self.base.is_none()
     }
     /// Returns the number of records that [`settle`](Self::settle) searches.
     pub(super) fn records(&self) -> usize {
-        self.parts.len()
+        self.parts.len() + self.base.as_ref().map_or(0, |base| base.records())
     }
     pub(super) fn memory(&self) -> usize {
         let heap = self.parts.values().map(|part| memory::tags(&part.tags) + part.amount.bytes());
-        let heap = self.settled.bytes() + heap.sum::<usize>();
+        let base = self.base.as_ref().map_or(0, |base| size_of::<Best>() + base.memory());
+        let heap = base + self.settled.bytes() + heap.sum::<usize>();
         memory::tree::<(Mark, u32), Part>(self.parts.len()) + heap
     }
 
@@ -124,6 +148,8 @@ impl Counter {
             part.amount.encode(&mut out.bytes);
             out.bytes.put_byte(part.cleared.into());
         }
+        out.bytes.put_byte(self.base.is_some().into());
+        self.base.iter().for_each(|base| base.encode(out));
     }
     pub(super) fn decode(from: &mut Loader) -> Result<Self, DecodeError> {
         let settled = Number::decode_sum(&mut from.reader)?;
@@ -137,6 +163,8 @@ impl Counter {
             let cleared = from.reader.byte("cleared")? != 0;
             parts.insert(key, Part { tags, first, amount, cleared });
         }
-        Ok(Self { settled, parts, look_at: 2 * count })
+        let is_set = from.reader.byte("presence of a base")? != 0;
+        let base = is_set.then(|| Best::decode(Better::Later, from).map(Box::new)).transpose()?;
+        Ok(Self { settled, parts, look_at: 2 * count, base })
     }
 }

@@ -56,7 +56,9 @@ pub enum Kind {
     Flag,
     /// List of values.
     List,
-    /// Map from keys to fields of one of the types above, except `BoundedCounter`.
+    /// JSON object that merges key by key, at any depth.
+    Document,
+    /// Map from keys to fields of one of the types above, except `BoundedCounter` and `Document`.
     Map(Box<Kind>, Wins),
     /// Value that the stream's events change one after the other, in the global order. It is not
     /// merged. It starts with this value.
@@ -100,7 +102,7 @@ pub(super) enum NoSuchPlace {
 }
 
 impl Kind {
-    const PLAIN: [(&'static str, Self); 11] = [
+    const PLAIN: [(&'static str, Self); 12] = [
         ("g-counter", Self::GCounter),
         ("pn-counter", Self::PnCounter),
         ("bounded-counter", Self::BoundedCounter),
@@ -112,6 +114,7 @@ impl Kind {
         ("or-set", Self::OrSet),
         ("flag", Self::Flag),
         ("list", Self::List),
+        ("document", Self::Document),
     ];
 
     /// Returns the type that an action changes, with a key or without one. Returns `None` if it
@@ -146,6 +149,8 @@ impl Kind {
             Action::Earn(_) | Action::Spend(_) | Action::Pass { .. } | Action::Inherit { .. } => {
                 *self == Self::BoundedCounter
             }
+            Action::Set(Value::Number(to)) if *self == Self::PnCounter => to.is_summable(),
+            Action::Merge(patch) => *self == Self::Document && matches!(patch, Value::Object(_)),
             Action::Set(_) => matches!(self, Self::LwwRegister | Self::MvRegister),
             Action::Offer(_) => matches!(self, Self::Max | Self::Min),
             Action::Add(_) => matches!(self, Self::GSet | Self::OrSet),
@@ -172,7 +177,7 @@ impl Kind {
     pub fn actions(&self) -> &'static str {
         match self {
             Self::GCounter => "increment, by 0 or more",
-            Self::PnCounter => "increment, clear",
+            Self::PnCounter => "increment, set to a number, clear",
             Self::BoundedCounter => "earn, spend, pass",
             Self::Max | Self::Min => "offer, clear",
             Self::LwwRegister | Self::MvRegister => "set, clear",
@@ -180,6 +185,7 @@ impl Kind {
             Self::OrSet => "add, remove, clear",
             Self::Flag => "enable, disable, clear",
             Self::List => "insert, delete, move, update, clear",
+            Self::Document => "merge with an object, clear",
             Self::Map(..) => "clear; with a key: remove-key, and what the type under it supports",
             Self::Ordered(_) => "none: only events change it",
         }
@@ -207,8 +213,10 @@ impl FromStr for Kind {
         if let Some(inner) = text.strip_prefix("map of ") {
             let marked = inner.strip_suffix(REMOVE_WINS).map(|inner| (inner, Wins::Removal));
             let (inner, wins) = marked.unwrap_or((inner, Wins::Write));
-            // Rights are counted by stream and field, so a bounded counter cannot be under a key.
-            let inner = plain(inner).filter(|(_, kind)| *kind != Self::BoundedCounter);
+            // Rights are counted by stream and field, so a bounded counter cannot be under a key. A document has
+            // keys of its own.
+            let inner = plain(inner)
+                .filter(|(_, kind)| !matches!(kind, Self::BoundedCounter | Self::Document));
             return inner.map(|(_, kind)| Self::Map(Box::new(kind), wins)).ok_or(());
         }
         if let Some(first) = text.strip_prefix("ordered from ") {
@@ -320,6 +328,14 @@ impl Definition {
     /// Returns the newest gated feature that it uses. Its JSON then names the format, as `format`.
     pub fn needs(&self) -> Option<Feature> {
         let statements = || self.on.values().flatten();
+        let sets_counter = |one: &Statement| one.sets() && self.is_counter(one.field());
+        if self.fields.values().any(|kind| *kind == Kind::Document) {
+            return Some(Feature::DOCUMENTS);
+        } else if statements().any(sets_counter) {
+            return Some(Feature::SET_COUNTERS);
+        } else if statements().any(Statement::calls_function) {
+            return Some(Feature::FUNCTIONS);
+        }
         let removal_wins =
             self.fields.values().any(|kind| matches!(kind, Kind::Map(_, Wins::Removal)));
         if self.losers.is_some() || removal_wins || statements().any(Statement::multiplies_or_loops)
@@ -327,6 +343,13 @@ impl Definition {
             return Some(Feature::AGGREGATES);
         }
         statements().any(Statement::has_fraction).then_some(Feature::FRACTIONS)
+    }
+    /// Returns true if the field is a `pn-counter`, or a map of them.
+    pub(super) fn is_counter(&self, field: &str) -> bool {
+        self.fields.get(field).is_some_and(|kind| match kind {
+            Kind::Map(inner, _) => **inner == Kind::PnCounter,
+            kind => *kind == Kind::PnCounter,
+        })
     }
     /// Returns true if a field is a list, or a map of lists.
     pub fn has_list(&self) -> bool {
@@ -428,7 +451,7 @@ impl Definition {
                 let names: Vec<_> = Kind::PLAIN.iter().map(|(name, _)| *name).collect();
                 let names = names.join(", ");
                 let others = "ordered, ordered from a JSON value, and map of T, where T is any of these \
-                              except bounded-counter and ordered";
+                              except bounded-counter, document and ordered";
                 form(&at, format!("{text:?} is not a type; the types are {names}, {others}"))
             })?;
             if matches!(kind, Kind::Ordered(_)) && RESERVED.contains(&name.as_str()) {
@@ -502,7 +525,7 @@ impl Definition {
     pub fn check_new(&self) -> Result<(), BadDefinition> {
         for (event, statements) in &self.on {
             for (nth, statement) in statements.iter().enumerate() {
-                if let Some(mistake) = statement.mistake() {
+                if let Some(mistake) = statement.mistake(self.is_counter(statement.field())) {
                     return Err(form(
                         format!("on.{event}[{nth}], {:?}", statement.text()),
                         mistake,

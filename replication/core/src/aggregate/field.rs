@@ -4,6 +4,7 @@ use super::best::{Best, Better};
 use super::bounded::Bounded;
 use super::counter::Counter;
 use super::definition::Kind;
+use super::document::Document;
 use super::list::List;
 use super::map::Entries;
 use super::operation::Action;
@@ -22,6 +23,7 @@ pub(super) enum Field {
     Best(Best),
     Set(Set),
     List(Box<List>),
+    Document(Box<Document>),
     Map(Box<Entries>),
 }
 
@@ -43,6 +45,7 @@ impl Field {
             Kind::Max | Kind::Min | Kind::LwwRegister => Self::Best(Best::default()),
             Kind::MvRegister | Kind::GSet | Kind::OrSet | Kind::Flag => Self::Set(Set::default()),
             Kind::List => Self::List(Box::default()),
+            Kind::Document => Self::Document(Box::default()),
             Kind::Map(..) => Self::Map(Box::default()),
             Kind::Ordered(_) => unreachable!("ordered fields are not merged"),
         }
@@ -65,6 +68,11 @@ impl Field {
             (Self::Counter(counter), Action::Increment(by)) => {
                 counter.add(by.clone(), place, stable)
             }
+            (Self::Counter(counter), Action::Set(to)) => counter.set(to.clone(), place, stable),
+            (Self::Document(document), Action::Merge(patch)) => {
+                document.patch(patch.clone(), place, stable)
+            }
+            (Self::Document(document), Action::Clear) => document.patch(Value::Null, place, stable),
             (Self::Bounded(bounded), _) => bounded.apply(action, place, stable),
             (Self::Best(best), Action::Offer(value) | Action::Set(value)) => {
                 best.offer(kind.better(), value.clone(), place, stable);
@@ -91,7 +99,9 @@ impl Field {
             Self::Best(best) => best.clear(place),
             Self::Set(set) => set.clear(place),
             Self::List(list) => list.clear(place),
-            Self::Map(_) => unreachable!("a map clears itself, and is under no key"),
+            Self::Map(_) | Self::Document(_) => {
+                unreachable!("it clears itself, and is under no key")
+            }
         }
     }
 
@@ -101,6 +111,7 @@ impl Field {
             (Self::Counter(counter), _) => counter.settle(stable),
             (Self::Best(best), _) => best.settle(stable),
             (Self::List(list), _) => list.settle(stable),
+            (Self::Document(document), _) => document.settle(stable),
             (Self::Bounded(bounded), _) => bounded.settle(stable),
             (Self::Map(map), Kind::Map(inner, _)) => map.settle(inner, stable),
             (Self::Set(set), _) => set.settle(stable),
@@ -115,7 +126,7 @@ impl Field {
             Self::Best(best) => best.records(),
             Self::List(list) => list.records(),
             Self::Set(set) => set.records(),
-            Self::Bounded(_) | Self::Map(_) => 0,
+            Self::Bounded(_) | Self::Map(_) | Self::Document(_) => 0,
         }
     }
 
@@ -127,6 +138,7 @@ impl Field {
             Self::Set(set) => set.is_blank(),
             Self::List(list) => list.is_blank(),
             Self::Map(map) => map.is_blank(),
+            Self::Document(document) => **document == Document::default(),
         }
     }
 
@@ -140,6 +152,7 @@ impl Field {
             (Self::Set(set), Kind::MvRegister) => set.values().map(Value::to_json).collect(),
             (Self::Set(set), _) => set.members().map(Value::to_json).collect(),
             (Self::List(list), _) => list.value(),
+            (Self::Document(document), _) => document.value(),
             (Self::Map(map), Kind::Map(inner, _)) => {
                 Json::object(map.iter().map(|(key, field)| (key, field.value(inner))))
             }
@@ -152,7 +165,9 @@ impl Field {
         match self {
             Self::Counter(counter) => Some(Value::Number(counter.total())),
             Self::Best(best) => best.value().cloned(),
-            Self::Bounded(_) | Self::Set(_) | Self::List(_) | Self::Map(_) => None,
+            Self::Bounded(_) | Self::Set(_) | Self::List(_) | Self::Map(_) | Self::Document(_) => {
+                None
+            }
         }
     }
 
@@ -168,6 +183,9 @@ impl Field {
             }
             (Self::Set(set), _) => set.canonical(out),
             (Self::List(list), _) => list.canonical(out),
+            (Self::Document(document), _) => {
+                out.put_slice_with_len(document.value().to_string().as_bytes())
+            }
             (Self::Map(map), Kind::Map(inner, _)) => {
                 for (key, field) in map.iter() {
                     out.put_slice_with_len(key.as_bytes());
@@ -186,6 +204,7 @@ impl Field {
             Self::Best(best) => best.memory(),
             Self::Set(set) => set.memory(),
             Self::List(list) => list.memory(),
+            Self::Document(document) => document.memory(),
             Self::Map(map) => map.memory(),
         }
     }
@@ -197,6 +216,7 @@ impl Field {
             Self::Best(best) => best.encode(out),
             Self::Set(set) => set.encode(out),
             Self::List(list) => list.encode(out),
+            Self::Document(document) => document.encode(out),
             Self::Map(map) => map.encode(out),
         }
     }
@@ -212,6 +232,7 @@ impl Field {
                 Self::Set(Set::decode(from)?)
             }
             Kind::List => Self::List(List::decode(from)?.into()),
+            Kind::Document => Self::Document(Document::decode(from)?.into()),
             Kind::Map(inner, _) => Self::Map(Entries::decode(inner, from)?.into()),
             Kind::Ordered(_) => unreachable!("ordered fields are not merged"),
         })

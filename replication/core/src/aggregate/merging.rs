@@ -59,7 +59,8 @@ impl<'a> Versions<'a> {
         }
         let mut all = Definition::clone(latest);
         for name in BTreeSet::from_iter(self.highest.iter().flat_map(|one| one.fields.keys())) {
-            let Some(from) = self.choose(|_| true, |one| one.type_of(name)) else { continue };
+            let has_it = |one: &Definition| one.fields.contains_key(name);
+            let Some(from) = self.choose(has_it, |one| one.type_of(name)) else { continue };
             all.fields.extend(from.fields.get(name).map(|kind| (name.clone(), kind.clone())));
             all.own_rights.remove(name);
             all.own_rights.extend(from.own_rights.get(name).cloned());

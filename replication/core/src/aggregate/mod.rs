@@ -22,9 +22,11 @@
 mod best;
 mod bounded;
 mod catalog;
+mod condition;
 mod copies;
 mod counter;
 mod definition;
+mod document;
 mod ends;
 mod field;
 mod list;
@@ -48,6 +50,7 @@ mod work;
 
 pub(crate) use bounded::Amount;
 pub use catalog::Catalog;
+pub use condition::{Condition, Sign};
 pub(crate) use copies::{Attempt, Copies, Stored, Unstable};
 pub use definition::{ANY_TYPE, BadDefinition, DEFINITION_BYTES, Definition, Kind, Losers, Wins};
 pub use ends::Ends;

@@ -5,6 +5,7 @@ use super::list::ElementId;
 use super::value::{VALUE_BYTES, Value};
 use crate::codec::Reader;
 use crate::context::Context;
+use crate::format::Feature;
 use crate::id::RegionName;
 use crate::json::{Json, Map, Number, SUM_PLACES};
 
@@ -38,8 +39,10 @@ pub enum Action {
         /// Sealed region.
         from: RegionName,
     },
-    /// Registers: replaces the values that were seen with this one.
+    /// Registers and `pn-counter`: replaces the values that were seen with this one.
     Set(Value),
+    /// Documents: applies a JSON Merge Patch.
+    Merge(Value),
     /// `max` and `min`: takes this value if it is larger or smaller than the present one.
     Offer(Value),
     /// Sets: adds a member.
@@ -96,6 +99,7 @@ impl Action {
             Self::Pass { .. } => "pass",
             Self::Inherit { .. } => "inherit",
             Self::Set(_) => "set",
+            Self::Merge(_) => "merge",
             Self::Offer(_) => "offer",
             Self::Add(_) => "add",
             Self::Remove(_) => "remove",
@@ -242,6 +246,13 @@ impl Operation {
         }
     }
 
+    /// Returns the gated feature that the operation uses, unless the definition itself needs that.
+    pub fn needs(&self, definition: &Definition) -> Option<Feature> {
+        let sets_counter =
+            matches!(self.action, Action::Set(_)) && definition.is_counter(&self.field);
+        sets_counter.then_some(Feature::SET_COUNTERS)
+    }
+
     fn to_json(&self) -> Json {
         let mut json = Map::new();
         json.insert("field".into(), self.field.clone().into());
@@ -268,6 +279,7 @@ impl Operation {
                 json.insert("from".into(), from.as_str().into());
             }
             Action::Set(value)
+            | Action::Merge(value)
             | Action::Offer(value)
             | Action::Add(value)
             | Action::Remove(value)
@@ -324,6 +336,7 @@ impl Operation {
             "pass" => Action::Pass { to: region("to")?, amount: amount()? },
             "inherit" => Action::Inherit { from: region("from")?, amount: amount()? },
             "set" => Action::Set(value()?),
+            "merge" => Action::Merge(value()?),
             "offer" => Action::Offer(value()?),
             "add" => Action::Add(value()?),
             "remove" => Action::Remove(value()?),
@@ -405,6 +418,12 @@ impl Operations {
     /// [`BadOperation::Form`].
     pub fn from_json(payload: &[u8]) -> Result<Self, BadOperation> {
         Self::read(&Json::from_slice(payload).map_err(|error| bad(0, &error.to_string()))?)
+    }
+
+    /// Returns true if a payload has the patch of a document. Earlier formats cannot read any of its operations.
+    pub(crate) fn has_patch(payload: &[u8]) -> bool {
+        let is_patch = |one: &Operation| matches!(one.action, Action::Merge(_));
+        Self::from_json(payload).is_ok_and(|sent| sent.operations.iter().any(is_patch))
     }
 
     /// Reads the payload of an event of type [`rights::EVENT_TYPE`](crate::rights::EVENT_TYPE).

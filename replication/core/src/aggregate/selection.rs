@@ -9,11 +9,14 @@ use crate::json::Json;
 /// Largest number of parts in a selection, and of keys at the top of a map.
 pub const SELECTED_MAX: usize = 1000;
 
-/// Fields and keys of maps. The default selects everything.
+/// Keys below a field: one for a map, and any number for a document.
+type Path = Vec<String>;
+
+/// Fields, keys of maps, and paths in documents. The default selects everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
     /// Keys by field, or `None` for a whole field. `None`: all fields.
-    fields: Option<BTreeMap<String, Option<BTreeSet<String>>>>,
+    fields: Option<BTreeMap<String, Option<BTreeSet<Path>>>>,
     /// Number of keys that a whole map is cut down to. 0: all.
     top: usize,
 }
@@ -24,13 +27,19 @@ impl Selection {
         Self { fields: Some(BTreeMap::new()), top: 0 }
     }
 
-    /// Splits a part such as `points[ada]` into the field and the key.
-    pub fn split(part: &str) -> (&str, Option<&str>) {
-        let keyed = part.strip_suffix(']').and_then(|part| part.split_once('['));
-        keyed.map_or((part, None), |(field, key)| (field, Some(key)))
+    /// Splits a part such as `points[ada]` or `settings.ui[font.size]` into the field and the keys.
+    pub fn split<'a>(definition: &Definition, part: &'a str) -> (&'a str, Vec<String>) {
+        let (field, rest) = part.split_at(part.find(['.', '[']).unwrap_or(part.len()));
+        let path = match definition.fields.get(field) {
+            Some(Kind::Document) => path(rest),
+            _ => {
+                rest.strip_prefix('[').and_then(|key| Some(vec![key.strip_suffix(']')?.to_owned()]))
+            }
+        };
+        path.map_or((part, Vec::new()), |path| (field, path))
     }
 
-    /// Adds a field, or a key of a map. A selection of everything becomes one of this part.
+    /// Adds a field, or a path below it. A selection of everything becomes one of this part.
     ///
     /// # Errors
     /// A text that says why the definition has no such part.
@@ -38,7 +47,7 @@ impl Selection {
         &mut self,
         definition: &Definition,
         field: &str,
-        key: Option<&str>,
+        path: &[String],
     ) -> Result<(), String> {
         match definition.fields.get(field) {
             None => {
@@ -46,17 +55,17 @@ impl Selection {
                 let (category, names) = (&definition.category, names.join(", "));
                 return Err(format!("is not a field of {category}, which has {names}"));
             }
-            Some(Kind::Map(..)) => {}
-            Some(kind) if key.is_some() => {
+            Some(Kind::Map(..) | Kind::Document) => {}
+            Some(kind) if !path.is_empty() => {
                 return Err(format!("names a key, but {field} is a {kind}; only maps have keys"));
             }
             Some(_) => {}
         }
         let fields = self.fields.get_or_insert_default();
         let keys = fields.entry(field.to_owned()).or_insert_with(|| Some(BTreeSet::new()));
-        match key {
-            Some(key) => keys.iter_mut().for_each(|keys| keys.extend([key.to_owned()])),
-            None => *keys = None,
+        match path {
+            [] => *keys = None,
+            path => keys.iter_mut().for_each(|keys| keys.extend([path.to_vec()])),
         }
         Ok(())
     }
@@ -83,7 +92,7 @@ impl Selection {
     }
 
     /// Returns the selected keys of a selected field. The inner `None` stands for the whole field.
-    fn keys(&self, field: &str) -> Option<Option<&BTreeSet<String>>> {
+    fn keys(&self, field: &str) -> Option<Option<&BTreeSet<Path>>> {
         self.fields.as_ref().map_or(Some(None), |fields| fields.get(field).map(Option::as_ref))
     }
 
@@ -92,7 +101,11 @@ impl Selection {
         Some(match (self.keys(name)?, kind, field) {
             (Some(keys), Kind::Map(inner, _), Field::Map(map)) => {
                 let of = |key: &String| Some((key.clone(), map.get(key)?.value(inner)));
-                Json::object(keys.iter().filter_map(of))
+                Json::object(keys.iter().flatten().filter_map(of))
+            }
+            (Some(paths), Kind::Document, field) => {
+                only(&field.value(kind), &Vec::from_iter(paths.iter().map(Vec::as_slice)))
+                    .unwrap_or_else(|| Json::Object(BTreeMap::new()))
             }
             (None, Kind::Map(inner, _), Field::Map(map)) if self.top > 0 && kind.has_top() => {
                 map.top(inner, self.top)
@@ -100,6 +113,35 @@ impl Selection {
             (_, kind, field) => field.value(kind),
         })
     }
+}
+
+/// Reads steps such as `.ui` and `[font.size]`.
+fn path(mut text: &str) -> Option<Path> {
+    let mut path = Vec::new();
+    while !text.is_empty() {
+        let (key, rest) = match text.strip_prefix('.') {
+            Some(name) => name.split_at(name.find(['.', '[']).unwrap_or(name.len())),
+            None => text.strip_prefix('[')?.split_once(']')?,
+        };
+        path.push(key.to_owned());
+        text = rest;
+    }
+    Some(path)
+}
+
+/// Returns what a value has at these sorted paths, within the objects that lead there.
+fn only(value: &Json, paths: &[&[String]]) -> Option<Json> {
+    if paths.first()?.is_empty() {
+        return Some(value.clone());
+    }
+    let member = |paths: &[&[String]]| {
+        let name = &paths[0][0];
+        let below = Vec::from_iter(paths.iter().map(|path| &path[1..]));
+        Some((name.clone(), only(value.get(name)?, &below)?))
+    };
+    let members: BTreeMap<_, _> =
+        paths.chunk_by(|one, next| one[0] == next[0]).filter_map(member).collect();
+    (!members.is_empty()).then_some(Json::Object(members))
 }
 
 impl Kind {

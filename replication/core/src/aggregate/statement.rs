@@ -3,17 +3,19 @@
 //! ```text
 //! statement := field [ '[' expr ']' ] what [ 'for' 'each' path ] [ 'when' expr ]
 //! what      := '+=' expr | '-=' expr | '=' expr | 'offer' expr | 'add' expr | 'remove' expr
-//!            | 'enable' | 'disable' | 'clear' | 'remove-key'
+//!            | 'merge' expr | 'enable' | 'disable' | 'clear' | 'remove-key'
 //! expr      := and { 'or' and }          and := not { 'and' not }       not := 'not' not | compare
 //! compare   := sum [ ( '==' | '!=' | '<' | '<=' | '>' | '>=' ) sum ]
 //! sum       := product { ( '+' | '-' ) product }                        product := term { '*' term }
 //! term      := path | '@stream' | '@type' | '@region' | '@time' | number | "text" | 'true' | 'false'
 //!            | 'null' | 'exists' path | '(' expr ')' | ( 'min' | 'max' ) '(' expr ',' expr ')' | field
+//!            | ( 'day' | 'month' | 'number' ) '(' expr ')'
 //! path      := ( '$' | '@item' ) { '.' name | '[' number ']' | '["name"]' }
 //! ```
 //! Sums and products are exact. If the payload has nothing at a path, the event is bad, except after
 //! `exists`. Only ordered fields can be read, and only by statements that change an ordered field.
 
+mod function;
 mod path;
 mod typing;
 
@@ -24,6 +26,7 @@ use super::definition::{Kind, NoSuchPlace, ordered};
 use super::operation::{Action, OPERATIONS, Operation};
 use super::value::{BadValue, Value};
 use crate::json::{Json, Number, SUM_PLACES};
+use function::Function;
 use path::{Path, Step};
 
 /// Largest size of a statement in bytes.
@@ -202,6 +205,7 @@ enum Verb {
     Plus,
     Minus,
     Set,
+    Merge,
     Offer,
     Add,
     Remove,
@@ -217,6 +221,7 @@ impl Verb {
             Token::Sign("+=") => Self::Plus,
             Token::Sign("-=") => Self::Minus,
             Token::Sign("=") => Self::Set,
+            Token::Word("merge") => Self::Merge,
             Token::Word("offer") => Self::Offer,
             Token::Word("add") => Self::Add,
             Token::Word("remove") => Self::Remove,
@@ -235,6 +240,7 @@ impl Verb {
             Self::Plus => Action::Increment(1.into()),
             Self::Minus => Action::Increment((-1).into()),
             Self::Set => Action::Set(value),
+            Self::Merge => Action::Merge(value),
             Self::Offer => Action::Offer(value),
             Self::Add => Action::Add(value),
             Self::Remove => Action::Remove(value),
@@ -259,6 +265,18 @@ impl Statement {
     pub(super) fn multiplies_or_loops(&self) -> bool {
         let mut tokens = tokens(&self.text).into_iter().flatten();
         self.each.is_some() || tokens.any(|(_, token)| token == Token::Sign("*"))
+    }
+
+    /// Returns true if the statement gives its field a value.
+    pub(super) fn sets(&self) -> bool {
+        self.verb == Verb::Set
+    }
+
+    /// Returns true if the statement has a function of one argument.
+    pub(super) fn calls_function(&self) -> bool {
+        tokens(&self.text).unwrap_or_default().windows(2).any(|pair| {
+            matches!(pair, [(_, Token::Word(name)), (_, Token::Sign("("))] if Function::named(name).is_some())
+        })
     }
 
     /// Returns the scopes in which the statement applies: that of the event, or one for each item.
@@ -299,7 +317,7 @@ impl Statement {
         let verb = parser.take().and_then(Verb::read);
         let verb = verb.ok_or_else(|| {
             parser.wrong_last(
-                "+=, -=, =, offer, add, remove, enable, disable, clear or remove-key is needed",
+                "+=, -=, =, merge, offer, add, remove, enable, disable, clear or remove-key is needed",
             )
         })?;
         let argument = if verb.takes_argument() { Some(parser.expr()?) } else { None };
@@ -325,7 +343,8 @@ impl Statement {
         if self.ordered.is_some() {
             return self.check_ordered();
         }
-        let action = self.verb.action(Value::Null);
+        let any = if self.verb == Verb::Merge { Value::Object([].into()) } else { 0.into() };
+        let action = self.verb.action(any);
         let key = |problem| {
             let field = self.field.clone();
             let kind = kind.to_string();
@@ -444,6 +463,7 @@ enum Expr {
         name: Box<str>,
         at: usize,
     },
+    Call(Function, Box<Expr>),
     Min(Box<[Expr; 2]>),
     Max(Box<[Expr; 2]>),
     Plus(Box<[Expr; 2]>),
@@ -476,6 +496,15 @@ impl Expr {
             Self::Region => Value::from(scope.region),
             Self::Time => Value::from(i64::try_from(scope.unix_ms).unwrap_or(i64::MAX)),
             Self::Field { at, .. } => scope.ordered[*at].clone(),
+            Self::Call(function, argument) => {
+                let value = argument.evaluate(scope)?;
+                let wrong = || BadPayload::Kind {
+                    what: argument.to_text(),
+                    found: value.kind(),
+                    wanted: function.takes(),
+                };
+                function.of(&value).ok_or_else(wrong)?
+            }
             Self::Min(sides) => Self::best(sides, scope, Value::min)?,
             Self::Max(sides) => Self::best(sides, scope, Value::max)?,
             Self::Plus(sides) => self.sum(&sides[0].number(scope)?, &sides[1].number(scope)?)?,
@@ -572,6 +601,9 @@ impl Expr {
             Self::Region => "@region".into(),
             Self::Time => "@time".into(),
             Self::Field { name, .. } => name.to_string(),
+            Self::Call(function, argument) => {
+                format!("{}({})", function.name(), argument.to_text())
+            }
             Self::Min(sides) => format!("min({}, {})", sides[0].to_text(), sides[1].to_text()),
             Self::Max(sides) => format!("max({}, {})", sides[0].to_text(), sides[1].to_text()),
             Self::Plus(sides) => format!("{} + {}", sides[0].to_text(), sides[1].to_text()),
@@ -816,7 +848,16 @@ impl<'a> Parser<'a> {
             }
             Some(Token::Word("min")) if self.accept(&Token::Sign("(")) => Expr::Min(self.two()?),
             Some(Token::Word("max")) if self.accept(&Token::Sign("(")) => Expr::Max(self.two()?),
-            Some(Token::Word(name)) if !RESERVED.contains(&name) => return self.field(name),
+            Some(Token::Word(name)) if !RESERVED.contains(&name) => {
+                let Some(function) =
+                    Function::named(name).filter(|_| self.accept(&Token::Sign("(")))
+                else {
+                    return self.field(name);
+                };
+                let argument = self.expr()?;
+                self.expect(")")?;
+                Expr::Call(function, argument.into())
+            }
             _ => return Err(self.wrong_last(VALUE_NEEDED)),
         })
     }
@@ -1007,7 +1048,7 @@ mod tests {
     fn a_bad_statement_is_refused_with_the_place_of_the_mistake() {
         for (text, wanted) in [
             ("", "at byte 0: a statement begins with the name of a field"),
-            ("n", "at byte 1: +=, -=, =, offer"),
+            ("n", "at byte 1: +=, -=, =, merge, offer"),
             ("n += ", "at byte 5: a path, a number"),
             ("n += 1 1", "at byte 7: nothing more is expected"),
             ("n += $.", "at byte 7: a name is needed"),

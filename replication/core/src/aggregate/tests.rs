@@ -3,6 +3,7 @@
 
 mod changes;
 mod counters;
+mod documents;
 mod lists;
 mod merging;
 mod numbers;
@@ -251,7 +252,7 @@ impl World {
                 list_action(rng, list.as_array().unwrap())
             }
             Kind::Map(..) | Kind::Ordered(_) => unreachable!("these types are never under a key"),
-            Kind::BoundedCounter => unreachable!("tests/model checks rights"),
+            Kind::BoundedCounter | Kind::Document => unreachable!("other models check these"),
         };
         Operation { field: (*field).clone(), key, action }
     }
@@ -419,7 +420,7 @@ impl<'a> Spec<'a> {
                 best.map_or(Json::Null, |best| value(best.2).to_json().rounded())
             }
             Kind::List | Kind::Ordered(_) => panic!("these types are checked elsewhere"),
-            Kind::BoundedCounter => unreachable!("tests/model checks rights"),
+            Kind::BoundedCounter | Kind::Document => unreachable!("other models check these"),
             Kind::Map(inner, _) => {
                 let mut map = serde_json::Map::new();
                 for key in ["k0", "k1"] {

@@ -56,6 +56,7 @@ impl Api {
             session_deadline_ms: sent.deadline_ms,
             first_sent_ms_ago: message.first_sent_ms_ago,
             done: message.done,
+            expectations: message.expectations,
             ..v1::AppendRequest::default()
         };
         let append = |event: v1::NewEvent| {
@@ -170,6 +171,9 @@ impl Api {
             operations.extend(read);
         }
         check_count(operations.len())?;
+        if let Some(feature) = operations.iter().find_map(|one| one.needs(&definition)) {
+            self.require(feature, "operations").await?;
+        }
         let of_rights = operations.iter().filter(|one| one.action.is_about_rights()).count();
         if (1..operations.len()).contains(&of_rights) {
             self.require(Feature::AGGREGATES, "operations").await?;

@@ -38,7 +38,8 @@ pub enum Command {
 /// Parts of an aggregate to show
 #[derive(Debug, clap::Args)]
 struct Parts {
-    /// Show only this field, or this key of a map, for example `title` or `points[ada]`. Can be repeated
+    /// Show only this field, key of a map, or path in a document, for example `title`, `points[ada]` or
+    /// `settings.theme`. Can be repeated
     #[arg(long, value_name = "PART")]
     select: Vec<String>,
     /// Show only the N highest values of each map of counters, max or lww-register, and the N lowest of a
@@ -118,7 +119,9 @@ pub struct Query {
 const OPERATIONS: &str = r#"Operations. Each is one argument, and values are JSON:
   'on_hand += 5'  'on_hand -= 2'             counters
   'left pass 3 to us'  'left spread 90'      bounded counters
+  'on_hand = 7'                              pn-counter
   'name = "x"'                               registers
+  'settings merge {"theme": "dark"}'         documents; null removes a key
   'highest offer 7'                          max, min
   'tags add "x"'  'tags remove "x"'          sets
   'open enable'  'open disable'              flags
@@ -140,6 +143,9 @@ pub struct Do {
     /// Operations, each in its own quotes
     #[arg(value_name = "OP", required = true, value_parser = operation::parse)]
     operations: Vec<Operation>,
+    /// Write only if the stream is as expected: `none`, `exists`, or the revision of its last event
+    #[arg(long, default_value = "any", value_name = "WHAT")]
+    expect: append::Expected,
     /// Take from a bounded counter only what this region has rights for, without asking other regions for
     /// more
     #[arg(long)]
@@ -247,7 +253,7 @@ const PAGE_MAX: usize = 1000;
 
 async fn operate(args: Do) -> Result<Exit> {
     let client = args.connect.client().await?;
-    let mut operate = client.aggregate(&args.stream).operate(args.operations);
+    let mut operate = client.aggregate(&args.stream).operate(args.operations).expect(args.expect.0);
     let observed = Observed::of(args.connect.kept(), client.session())?;
     if args.observed {
         operate = operate.observed(observed.token(&args.stream, client.session())?);

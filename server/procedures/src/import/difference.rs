@@ -124,6 +124,7 @@ fn actions(kind: &Kind, old: &Json, now: &Json) -> Vec<Action> {
         Kind::Flag => vec![if *old == Json::Bool(true) { Action::Enable } else { Action::Disable }],
         Kind::Max | Kind::Min => anew(single(), Action::Offer),
         Kind::LwwRegister => anew(single(), Action::Set),
+        Kind::Document => patches(old, now).iter().filter_map(value).map(Action::Merge).collect(),
         Kind::MvRegister => anew(members(old).collect(), Action::Set),
         // Insertions at one place keep their order only within one event.
         Kind::List if members(old).count() < OPERATIONS => anew(members(old).collect(), |value| {
@@ -133,6 +134,22 @@ fn actions(kind: &Kind, old: &Json, now: &Json) -> Vec<Action> {
     };
     actions.retain(|action| kind.admits(action));
     actions
+}
+
+/// Returns patches that turn the object `now` into `old`. Each changes one key, so it is no larger than the one that wrote it.
+fn patches(old: &Json, now: &Json) -> Vec<Json> {
+    let keys: BTreeSet<_> = entries(old).chain(entries(now)).map(|(key, _)| key).collect();
+    let of_key = |key: &str| {
+        let below = if entries(&old[key]).next().is_some()
+            || (old[key].as_object().is_some() && now[key].as_object().is_some())
+        {
+            patches(&old[key], &now[key])
+        } else {
+            vec![old[key].clone()]
+        };
+        Vec::from_iter(below.into_iter().map(|patch| Json::object([(key, patch)])))
+    };
+    keys.into_iter().filter(|key| old[key] != now[key]).flat_map(of_key).collect()
 }
 
 fn payloads(operations: &[Operation]) -> Vec<Operations> {
@@ -151,4 +168,21 @@ fn members(array: &Json) -> impl Iterator<Item = &Json> {
 
 fn entries(object: &Json) -> impl Iterator<Item = (&str, &Json)> {
     object.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn patches_give_a_document_its_old_value() {
+        let old =
+            json!({ "a": { "b": 1, "c": {} }, "d": {}, "e": { "f": [null] }, "g": 1, "same": 1 });
+        let mut now = json!({ "a": { "b": 2, "x": 1 }, "d": { "x": 1 }, "e": 5, "g": { "x": 1 }, "x": 1, "same": 1 });
+        let patches = patches(&old.clone().into(), &now.clone().into());
+        patches.iter().for_each(|patch| json_patch::merge(&mut now, &patch.rounded()));
+        assert_eq!((now, patches.len()), (old, 7));
+    }
 }

@@ -1,6 +1,6 @@
 //! Finds expressions that fail on every event, because their operands can never have the kinds that they need.
 
-use super::{Comparison, Expr, Statement, Verb};
+use super::{Comparison, Expr, Function, Statement, Verb};
 
 const NUMBER: &str = "a number";
 const BOOLEAN: &str = "a boolean";
@@ -8,11 +8,16 @@ const TEXT: &str = "text";
 
 impl Statement {
     /// Returns the reason why an expression of the statement can never be evaluated, if there is one.
-    pub(in crate::aggregate) fn mistake(&self) -> Option<String> {
-        let adds = matches!(self.verb, Verb::Plus | Verb::Minus);
+    pub(in crate::aggregate) fn mistake(&self, is_of_counter: bool) -> Option<String> {
+        let wanted = match self.verb {
+            Verb::Plus | Verb::Minus => Some(NUMBER),
+            Verb::Merge => Some("an object"),
+            _ => is_of_counter.then_some(NUMBER),
+        };
         let check = || {
             self.key.iter().try_for_each(|key| key.kind().map(drop))?;
-            let check = |one: &Expr| if adds { one.needs(NUMBER) } else { one.kind().map(drop) };
+            let check =
+                |one: &Expr| wanted.map_or_else(|| one.kind().map(drop), |kind| one.needs(kind));
             self.argument.iter().try_for_each(check)?;
             self.when.iter().try_for_each(|when| when.needs(BOOLEAN))
         };
@@ -32,6 +37,8 @@ impl Expr {
             Self::Exists(_) => Ok(Some(BOOLEAN)),
             Self::Stream | Self::Type | Self::Region => Ok(Some(TEXT)),
             Self::Time => Ok(Some(NUMBER)),
+            Self::Call(Function::Number, argument) => argument.kind().and(Ok(Some(NUMBER))),
+            Self::Call(_, argument) => argument.kind().and(Ok(Some(TEXT))),
             Self::Min(sides) | Self::Max(sides) => {
                 sides[0].kind().and(sides[1].kind()).and(Ok(None))
             }

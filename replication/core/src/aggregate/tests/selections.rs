@@ -5,8 +5,8 @@ use super::*;
 
 fn selection(definition: &Definition, parts: &[&str], top: usize) -> Result<Selection, String> {
     let mut selection = Selection::default();
-    for (field, key) in parts.iter().map(|part| Selection::split(part)) {
-        selection.add(definition, field, key)?;
+    for (field, path) in parts.iter().map(|part| Selection::split(definition, part)) {
+        selection.add(definition, field, &path)?;
     }
     selection.with_top(definition, top)
 }

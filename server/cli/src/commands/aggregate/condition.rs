@@ -3,9 +3,8 @@
 use std::str::FromStr;
 
 use anabranch_client::Comparison;
+use anabranch_core::aggregate::{self, Sign};
 use anabranch_core::json::Json;
-
-use super::operation::{field_of, key_of};
 
 /// Condition on a field.
 #[derive(Debug, Clone, PartialEq)]
@@ -15,44 +14,21 @@ pub struct Condition {
     pub value: Json,
 }
 
-/// Comparison signs. A longer sign must come before a shorter one that it begins with.
-const SIGNS: [(&str, Comparison); 7] = [
-    ("==", Comparison::Equal),
-    ("!=", Comparison::NotEqual),
-    ("<=", Comparison::LessOrEqual),
-    (">=", Comparison::GreaterOrEqual),
-    ("=", Comparison::Equal),
-    ("<", Comparison::Less),
-    (">", Comparison::Greater),
-];
-
 impl FromStr for Condition {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = text.trim();
-        let (name, rest) = field_of(text)?;
-        let (key, mut rest) = key_of(rest)?;
-        let mut field = key.map_or_else(|| name.to_owned(), |key| format!("{name}[{key}]"));
-        // Ordered fields and bounded counters have several values; the part after the dot chooses one.
-        if let Some((part, after)) = rest.strip_prefix('.').and_then(|part| field_of(part).ok()) {
-            field = format!("{field}.{part}");
-            rest = after;
-        }
-        let sign = SIGNS.into_iter().find_map(|(sign, comparison)| {
-            rest.strip_prefix(sign).map(|value| (value.trim(), comparison))
-        });
-        let (value, comparison) = sign.ok_or_else(|| {
-            format!(
-                "after {field}, one of ==, !=, <, <=, >, >= is needed, for example `{field} > 100`"
-            )
-        })?;
-        let value = match value {
-            "" => return Err("a value is needed at the end".to_owned()),
-            value => serde_json::from_str(value).map_err(|_| {
-                format!("{value} is not valid JSON; text needs quotes: \"{value}\"")
-            })?,
+        let aggregate::Condition { part, sign, value } = text.parse()?;
+        let value =
+            value.parse().map_err(|error| format!("the value is not valid JSON: {error}"))?;
+        let comparison = match sign {
+            Sign::Equal => Comparison::Equal,
+            Sign::NotEqual => Comparison::NotEqual,
+            Sign::Less => Comparison::Less,
+            Sign::LessOrEqual => Comparison::LessOrEqual,
+            Sign::Greater => Comparison::Greater,
+            Sign::GreaterOrEqual => Comparison::GreaterOrEqual,
         };
-        Ok(Self { field, comparison, value })
+        Ok(Self { field: part, comparison, value })
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! operation := '{' … '}'  |  field [ '[' key ']' ] what
-//! what      := ( '+=' | '-=' ) number | '=' value | ( 'offer' | 'add' | 'remove' ) value
+//! what      := ( '+=' | '-=' ) number | '=' value | ( 'merge' | 'offer' | 'add' | 'remove' ) value
 //!            | 'insert' value [ 'at' number | beside ] | 'delete' element
 //!            | 'move' element ( 'to' number | beside ) | 'update' [ member '=' ] value element
 //!            | 'pass' number 'to' region | 'spread' number
@@ -18,7 +18,7 @@ use anabranch_client::Operation;
 use anabranch_client::field::{Destination, ElementRef};
 use anabranch_core::json::Json;
 
-const WHAT: &str = "+=, -=, =, pass, spread, offer, add, remove, insert, delete, move, update, \
+const WHAT: &str = "+=, -=, =, pass, spread, merge, offer, add, remove, insert, delete, move, update, \
                     enable, disable, clear or remove-key";
 
 /// Parses one operation.
@@ -44,7 +44,7 @@ pub fn parse(text: &str) -> Result<Operation, String> {
 }
 
 /// Returns the field name at the beginning, and the rest.
-pub fn field_of(text: &str) -> Result<(&str, &str), String> {
+fn field_of(text: &str) -> Result<(&str, &str), String> {
     let inside = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let len = text.find(|c| !inside(c)).unwrap_or(text.len());
     if text.starts_with(|c: char| c.is_ascii_alphabetic()) {
@@ -55,7 +55,7 @@ pub fn field_of(text: &str) -> Result<(&str, &str), String> {
 }
 
 /// Returns the key in brackets at the beginning, if there is one, and the rest.
-pub fn key_of(text: &str) -> Result<(Option<String>, &str), String> {
+fn key_of(text: &str) -> Result<(Option<String>, &str), String> {
     let Some(rest) = text.strip_prefix('[') else { return Ok((None, text)) };
     let rest = rest.trim_start();
     let (key, rest) = if rest.starts_with('"') {
@@ -103,10 +103,11 @@ fn what_of<'a>(
             let by = if what == "-=" { -by } else { by };
             Ok((Operation::increment_exact(field, &by), rest))
         }
-        "=" | "offer" | "add" | "remove" => {
+        "=" | "merge" | "offer" | "add" | "remove" => {
             let (value, rest) = value_of(rest)?;
             let operation = match what {
                 "=" => Operation::set(field, ()),
+                "merge" => Operation::merge(field, ()),
                 "offer" => Operation::offer(field, ()),
                 "add" => Operation::add(field, ()),
                 _ => Operation::remove(field, ()),

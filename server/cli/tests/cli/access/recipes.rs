@@ -18,13 +18,13 @@ async fn the_recipes_work_across_a_partition() {
     );
     // Each recipe has three blocks: before, during and after the partition.
     let blocks = blocks("docs/model/recipes.md");
-    assert_eq!(blocks.len(), 4 * 3);
+    assert_eq!(blocks.len(), 6 * 3);
     let run = |phase: usize| -> usize {
         blocks.iter().skip(phase).step_by(3).map(|block| run_block(block, &exports)).sum()
     };
-    assert_eq!(run(0), 15);
+    assert_eq!(run(0), 21);
     link.cut();
-    assert_eq!(run(1), 11);
+    assert_eq!(run(1), 17);
     link.heal();
-    assert_eq!(run(2), 15);
+    assert_eq!(run(2), 23);
 }

@@ -1,5 +1,7 @@
 //! Values that users mean, after new definitions, retries, deletions and partitions.
 
+mod expectations;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use anabranch_client::{Client, EventId, Operation};

@@ -43,7 +43,7 @@ fn at_home() -> Lone {
 
 impl Lone {
     #[track_caller]
-    fn refusal(&mut self, events: Vec<Event>) -> Refusal {
+    pub(super) fn refusal(&mut self, events: Vec<Event>) -> Refusal {
         match self.verdict(events) {
             Verdict::Refused(refusal) => refusal,
             other => panic!("{other:?}"),
