@@ -8,6 +8,7 @@ from ._errors import (
     AnabranchError, Behind, ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused,
     RegionsShort, RetryAfter, TimerRefused, Unavailable, Unknown, Withheld, WriteLost,
 )
+from ._event_types import event_type
 from ._projection import Projection
 from ._query import Condition, EventQuery, QueryItem
 from ._states import StateCache
@@ -30,5 +31,5 @@ __all__ = [
     "HomedCategory", "Invalid", "Login", "LostEvents", "NewEvent", "NoDefinition", "Order", "Park", "Placeholder",
     "Policy", "Projection", "QueryItem", "Refused", "RegionsShort", "ResidencyRule", "RetentionRule", "RetryAfter",
     "RetryKey", "Standing", "StateCache", "Timer", "TimerRefused", "Tls", "Transaction", "Unavailable", "Unknown",
-    "Withheld", "WriteLost", "cancel_timer", "event", "schedule",
+    "Withheld", "WriteLost", "cancel_timer", "event", "event_type", "schedule",
 ]

@@ -1,20 +1,15 @@
-"""Payloads as JSON, and as instances of dataclasses and Pydantic models."""
+"""Values as JSON."""
 import dataclasses
 import datetime
 import json
 import re
 import secrets
-from collections.abc import Iterator
 from decimal import Decimal
 from enum import Enum
-from functools import lru_cache
-from types import UnionType
-from typing import Any, Union, get_args, get_origin
+from typing import Any
 from uuid import UUID
 
-
-def is_event_class(kind: object) -> bool:
-    return isinstance(kind, type) and (dataclasses.is_dataclass(kind) or hasattr(kind, "model_validate_json"))
+from ._event_types import is_event_class
 
 
 def dumps(data: object, *, allow_nan: bool = False) -> str:
@@ -47,36 +42,3 @@ def _plain(value: Any) -> object:
     if dataclasses.is_dataclass(value):
         return {each.name: getattr(value, each.name) for each in dataclasses.fields(value)}
     return value.model_dump(mode="json", by_alias=True)
-
-
-def classes_in(*kinds: object) -> Iterator[type]:
-    """Yields classes of events, and the members of unions."""
-    for kind in kinds:
-        if get_origin(kind) in (Union, UnionType):
-            yield from classes_in(*get_args(kind))
-        elif isinstance(kind, type) and is_event_class(kind):
-            yield kind
-        else:
-            raise TypeError(f"{kind!r} is not a dataclass, a Pydantic model, or a union of those")
-
-
-def load(kind: Any, payload: bytes) -> Any:
-    """Returns an instance of a class of events. Raises `ValueError` if the payload does not fit."""
-    if not hasattr(kind, "model_validate_json"):
-        # Pydantic's own parser would round a number before it makes a `Decimal` of it.
-        return _adapter(kind).validate_python(json.loads(payload or b"{}", parse_float=_number))
-    return kind.model_validate_json(payload or b"{}")
-
-
-def _number(text: str) -> float | Decimal:
-    """Returns a float if that keeps every digit, so that a field without a type gets back what was written."""
-    return float(text) if repr(float(text)) == text else Decimal(text)
-
-
-@lru_cache(maxsize=1024)
-def _adapter(kind: Any) -> Any:
-    try:
-        from pydantic import TypeAdapter
-    except ImportError:
-        raise ImportError("decoding a dataclass needs Pydantic 2: pip install 'pydantic>=2'") from None
-    return TypeAdapter(kind)

@@ -9,7 +9,7 @@ from types import EllipsisType
 from typing import Any, Literal, TypeVar, cast, overload
 from uuid import UUID
 
-from . import _json
+from . import _decoding, _event_types, _json, _round_trip
 from ._dots import Dot, LostEvents
 from ._errors import Withheld
 from ._query import TAG_PREFIX, texts
@@ -77,10 +77,11 @@ def event(
 ) -> NewEvent:
     """Returns an event with `data` as its JSON payload. `Client.forget(subject)` erases that payload.
 
-    An instance of a dataclass or a Pydantic model can stand for `type` and `data`. The name of its class is the type.
+    An instance of a dataclass or a Pydantic model can stand for `type` and `data`. The type is the name of its class,
+    or the one from `event_type`. Raises `ValueError` if `Event.decode` would not return the same value.
     """
-    if data is ... and _json.is_event_class(type.__class__):
-        type, data = type.__class__.__name__, type
+    if data is ... and _event_types.is_event_class(type.__class__):
+        type, data = _event_types.types_of(type.__class__)[0], type
     if data is ... or not isinstance(type, str | bytes):
         raise TypeError("event needs a type and its data, or an instance of a dataclass or a Pydantic model")
     if subject is not ...:
@@ -89,6 +90,8 @@ def event(
             raise TypeError(f"subject must be a string, not {subject!r}")
         metadata = {**(metadata or {}), "$subject": subject}
     payload = _json.dumps(data).encode()
+    if _event_types.is_event_class(data.__class__) and type in _event_types.types_of(data.__class__):
+        _round_trip.check(data, payload)
     return NewEvent(stream, cast(str, type), payload, {"content-type": "application/json", **(metadata or {})}, id, tags)
 
 
@@ -146,18 +149,18 @@ class Event:
     def decode(self, *classes: object) -> Any:
         """Returns an instance of the class that the event's type names, or None if there is no such class.
 
-        `classes` are dataclasses, Pydantic models or unions of those. Raises `Withheld` for a placeholder, and
-        `ValueError` if the payload does not fit or is forgotten.
+        `classes` are dataclasses, Pydantic models or unions of those. Raises `Withheld` for a placeholder,
+        `ValueError` if the payload does not fit or is forgotten, and `TypeError` if two classes read the type.
         """
-        named = {each.__name__: each for each in _json.classes_in(*classes)}
+        kind = _event_types.class_for(self.type, classes)
         self._check_held()
-        if self.type not in named:
+        if kind is None:
             return None
         place = f"{self.type} at revision {self.revision} of {self.stream}"
         if self.is_forgotten:
             raise ValueError(f"{place}: its payload is forgotten; check `is_forgotten` first")
         try:
-            return _json.load(named[self.type], self.payload)
+            return _decoding.load(kind, self.payload)
         except ValueError as error:
             raise ValueError(f"{place}: {error}") from error
 
