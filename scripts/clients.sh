@@ -88,7 +88,7 @@ check_typescript() {
         express@5.3.0 pg@8.23.1 zod@4.7.0 better-sqlite3@12.6.2 @types/better-sqlite3@9.6.0
     code js "$guides/web-applications.md" >web_shop.mjs
     code ts ../client/typescript/README.md >readme.mts
-    cp ../jepsen/clients/cases/{*.mts,applications.mjs} .
+    cp ../jepsen/clients/cases/{*.mts,applications.mjs,typed.mjs} .
     "${tsc[@]}" ./*.mts
     run_cases python3 typescript 21120
 }

@@ -135,6 +135,7 @@ export const retentionRule = scoped(
 export const residencyOptions = shape({ keepExisting: flag });
 export const devStoreOptions = shape({ regions: oneOf(1, 3), binary: text, port: count });
 export const functions = each(object, callable);
+export const eventTypesOptions = shape({ formerly: each(object, texts) });
 export const cacheOptions = shape({ capacity: count });
 export const projectionOptions = selecting(shape(
   { connect: callable, reset: callable, apply: callable, category: text, types: texts, order: selection.order, upcast: flag },
@@ -160,8 +161,11 @@ const jsonValue = is("a JSON value", (value) =>
 
 /** Returns the JSON text. Refuses the values that `JSON.stringify` would turn into `{}` or `null`. */
 export function json(name: string, whole: unknown): string {
-  return JSON.stringify(whole, (key: string, value: unknown) => {
-    jsonValue(key ? `"${key}" in ${name}` : name, value);
+  return JSON.stringify(whole, function (this: Record<string, unknown>, key: string, value: unknown) {
+    const place = key ? `"${key}" in ${name}` : name;
+    // `value` is the result of `toJSON`.
+    if (value === null && types.isDate(this[key])) throw new TypeError(`${place} is an invalid Date; pass a valid one, or null`);
+    jsonValue(place, value);
     return value;
   });
 }

@@ -9,17 +9,34 @@ export type Decoded<P extends Parsers> = { [T in keyof P & string]: { type: T; d
 
 /** Types of events, with the data of each. */
 export class EventTypes<P extends Parsers> {
-  constructor(private readonly parsers: P) {
+  /** Present type for each former name. */
+  private readonly renamed = new Map<string, string>();
+
+  /** `formerly` has the former names of each type. `decode` returns their events with the present type. */
+  constructor(private readonly parsers: P, options?: { formerly?: { [T in keyof P]?: readonly string[] } }) {
     check.functions("parsers", parsers);
+    if (options != null) check.eventTypesOptions("options", options);
+    for (const [type, names] of Object.entries(options?.formerly ?? {})) {
+      this.checkType(`the key "${type}" of options.formerly`, type);
+      for (const name of names ?? []) {
+        const other = Object.hasOwn(parsers, name) ? name : this.renamed.get(name) ?? type;
+        if (other !== type) throw new TypeError(`${other} and ${type} both read the type ${name}; remove it from one of them`);
+        this.renamed.set(name, type);
+      }
+    }
   }
 
-  /** Does as the function `event`, but throws unless the parser accepts the JSON of `data`. */
+  /** Does as the function `event`, but throws unless the parser turns the JSON of `data` into the same values. */
   event<T extends keyof P & string>(
     stream: string, type: T, data: ReturnType<P[T]>, more?: Parameters<typeof event>[3],
   ): NewEvent {
-    if (!Object.hasOwn(this.parsers, type)) throw new TypeError(`type must be one of ${Object.keys(this.parsers).join(", ")}`);
+    this.checkType("type", type);
     const made = event(stream, type, data, more);
-    this.parsers[type](parse(made.payload!));
+    const place = difference("data", data, this.parsers[type](parse(made.payload!)));
+    if (place) {
+      const remedy = "Correct the value or the parser. To write without this check, use the function `event`";
+      throw new TypeError(`${type}: ${place} would be read as another value. ${remedy}`);
+    }
     return made;
   }
 
@@ -29,15 +46,31 @@ export class EventTypes<P extends Parsers> {
    */
   decode(read: Event): Decoded<P> | undefined {
     if (read.withheld) read.json();
-    if (!Object.hasOwn(this.parsers, read.type)) return undefined;
+    const type = this.renamed.get(read.type) ?? read.type;
+    if (!Object.hasOwn(this.parsers, type)) return undefined;
     const place = `${read.type} at revision ${read.revision} of ${read.stream}`;
     if (read.isForgotten) throw new TypeError(`${place}: its payload is forgotten; check \`isForgotten\` first`);
     try {
-      return { type: read.type, data: this.parsers[read.type](parse(read.payload)) } as Decoded<P>;
+      return { type, data: this.parsers[type](parse(read.payload)) } as Decoded<P>;
     } catch (cause) {
       throw new TypeError(`${place}: ${cause}`, { cause });
     }
   }
+
+  private checkType(name: string, type: string): void {
+    if (!Object.hasOwn(this.parsers, type)) throw new TypeError(`${name} must be one of ${Object.keys(this.parsers).join(", ")}`);
+  }
+}
+
+/** Returns the first place where a parser has changed a value. It may add defaults, and leave out keys that it does not know. */
+function difference(place: string, written: any, read: any): string | undefined {
+  if (written === read) return undefined;
+  if (typeof read?.toJSON === "function") return JSON.stringify(written) === JSON.stringify(read) ? undefined : place;
+  const kind = (value: unknown) => Object.prototype.toString.call(value);
+  if (typeof read !== "object" || kind(written) !== kind(read)) return place;
+  if (Array.isArray(read) && written.length !== read.length) return place;
+  const keys = Object.keys(read).filter((key) => Array.isArray(read) || written[key] !== undefined);
+  return keys.map((key) => difference(`${place}.${key}`, written[key], read[key])).find(Boolean);
 }
 
 /** Parses JSON. A number that a double would round becomes a string. */

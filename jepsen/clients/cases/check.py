@@ -9,7 +9,7 @@ import select
 import signal
 import sys
 from pathlib import Path
-from subprocess import check_output
+from subprocess import check_call, check_output
 
 from cluster import BINARY, SOON, Cluster, running, succeeds
 from projections import check_projections, postgres_server
@@ -134,6 +134,11 @@ def check_with_mocks(program: str, extension: str) -> None:
         print(f"ok  {result}")
 
 
+def check_typed(program: str, file: Path | str) -> None:
+    check_call([program, file], timeout=SOON)
+    print("ok  typed events are read as they were written, or are refused")
+
+
 def main(language, port):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with Cluster(int(port)) as cluster:
@@ -145,6 +150,7 @@ def main(language, port):
             check_slips(cluster, sys.executable, "slips.py")
             check_values(cluster, sys.executable, "values.py")
             check_with_mocks(sys.executable, "py")
+            check_typed(sys.executable, HERE / "typed.py")
             check_projections(cluster.endpoints["us"][0])
             check_applications(cluster, sys.executable, HERE / "applications.py")
             check_webhook(cluster)
@@ -155,6 +161,7 @@ def main(language, port):
             check_slips(cluster, "node", "slips.mjs")
             check_values(cluster, "node", "values.mjs")
             check_with_mocks("node", "mjs")
+            check_typed("node", "typed.mjs")
             check_applications(cluster, "node", "applications.mjs")
         check_sessions(cluster, language)
 
