@@ -60,4 +60,5 @@ def _is_equal(written: Any, read: Any) -> bool:
     if isinstance(written, datetime) and isinstance(read, datetime) and written.isoformat() == read.isoformat():
         return True
     # A class without `__eq__` offers no way to compare.
-    return bool(written == read) or (type(written) is type(read) and type(written).__eq__ is object.__eq__)
+    has_eq = any("__eq__" in vars(each) for each in type(written).__mro__[:-1])
+    return bool(written == read) or (type(written) is type(read) and not has_eq)
