@@ -29,6 +29,13 @@ GUIDES = {
 }
 WITHOUT_RUST = ["docs/develop/read-models.md", "docs/develop/timers.md"]
 PYTHON_ONLY = ["README.md", "docs/start/tutorial.md"]
+# The guides in Python and TypeScript must cope with these events: both forms of a decimal, and a forgotten payload.
+HISTORY = """
+append() { "${ANABRANCH:-anabranch}" append show-1 Sold "$@"; }
+append --data '{"seat":"B1","price":49.50}'
+append --data '{"seat":"B2","price":"49.50"}'
+append --data '' --content-type '' --meta '$forgotten='
+"""
 PORT = int(os.environ.get("MANUAL_PORT", 26100))
 DEFAULT_PORT = 7100
 RUN_WITHIN = 120
@@ -107,6 +114,8 @@ def main() -> None:
     pages = [*{"python": PYTHON_ONLY + WITHOUT_RUST, "ts": WITHOUT_RUST, "rust": []}[language], *GUIDES]
     commands = {page: prepare(page, language, Path(place).absolute(), compiler) for page in pages}
     with regions() as exports:
+        if language != "rust":
+            subprocess.run(["sh", "-ec", exports + HISTORY], stdout=subprocess.DEVNULL, check=True, timeout=RUN_WITHIN)
         for page, command in commands.items():
             check(page, language, command, exports)
 

@@ -81,6 +81,11 @@ def check_sessions(cluster, language):
         cluster.start("eu")
         assert eventually("us has the cake", lambda: (cart := ask(jar, "GET", f"{us}/carts/web")) != 503 and cart) == ["tea", "cake"]
         assert len(jar) == 1, jar
+
+        cluster.must("us", "append", "cart-gone", "Added", "--data", "", "--content-type", "", "--meta", "$forgotten=")
+        assert ask(jar, "GET", f"{us}/carts/gone") == []
+        cluster.must("us", "append", "cart-gone", "$stream-tombstoned", "--data", "", "--content-type", "")
+        assert ask(jar, "GET", f"{us}/carts/gone") == []
     print("ok  a browser never sees an older cart in another region")
 
 
