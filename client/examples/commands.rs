@@ -22,6 +22,9 @@ async fn main() -> anyhow::Result<()> {
     client.append("show-1", sold("A1")?).await?;
 
     let seats = StateCache::new(|taken: &mut BTreeSet<String>, each: &Event| {
+        if each.is_forgotten() {
+            return;
+        }
         match each.decode().expect("the payload fits its type") {
             Some(Show::Sold { seat, .. }) => taken.insert(seat),
             Some(Show::Returned { seat }) => taken.remove(&seat),

@@ -38,7 +38,9 @@ impl ReadModel for Balances {
     }
 
     async fn apply(&mut self, event: &Event) -> Result<()> {
-        if let Some(AccountEvent::Deposited { amount }) = event.decode()? {
+        if !event.is_forgotten()
+            && let Some(AccountEvent::Deposited { amount }) = event.decode()?
+        {
             self.0.execute(DEPOSIT, &[&event.stream, &amount]).await?;
         }
         Ok(())
