@@ -18,7 +18,7 @@ pub(super) enum Remedy {
     /// Its own commands, from the backup.
     Copy(Vec<Command>),
     /// A gap, because an operator has given its events up.
-    Gap(Command),
+    Gap(Box<Command>),
 }
 
 /// What a node knows of its lost parts, by the ids of their objects.
@@ -141,7 +141,7 @@ impl Shard {
         }
         let gap = part.as_gap().filter(|_| config.shards == 1).ok_or(GiveUpError::Interleaved)?;
         if !is_dry_run {
-            state.lost_parts.add(id, Remedy::Gap(gap));
+            state.lost_parts.add(id, Remedy::Gap(gap.into()));
         }
         Ok(part.positions())
     }

@@ -28,7 +28,7 @@ impl Purging {
                 Some(Remedy::Copy(commands)) => parts.push((part, commands)),
                 Some(Remedy::Gap(gap)) => {
                     horizon.merge(&part.held().end);
-                    parts.push((part, vec![gap]));
+                    parts.push((part, vec![*gap]));
                 }
                 None => {}
             }
