@@ -36,6 +36,8 @@ struct Judged {
     taken: Context,
     /// Revision before which all events were taken in.
     next: u64,
+    /// Cut of which all events were taken in.
+    cut: Context,
 }
 
 impl Ranked {
@@ -50,8 +52,16 @@ impl Ranked {
     ) -> Result<T, StoreError> {
         let Some(outcomes) = Outcomes::new(policy) else { return Ok(look(None)) };
         let known = self.0.lock().take(stream).filter(|known| known.outcomes.policy() == policy);
-        let mut judged = known.unwrap_or(Judged { outcomes, taken: Context::new(), next: 0 });
-        judged.catch_up(view, stream, cut)?;
+        let mut judged = known.unwrap_or(Judged {
+            outcomes,
+            taken: Context::new(),
+            next: 0,
+            cut: Context::new(),
+        });
+        if !judged.cut.covers(cut) {
+            judged.catch_up(view, stream, cut)?;
+            judged.cut.merge(cut);
+        }
         let found = look(Some(&judged.outcomes));
         self.0.lock().keep(stream, judged);
         Ok(found)
