@@ -367,6 +367,10 @@ impl Session {
                 Err(failed) => *failed.error,
             };
             let code = match &error {
+                // From the leader, all refusals of a home arrive in this form. It may only wait for a silent region.
+                AppendError::Refused(Refusal::NotNow(why)) if why.field == "class" => {
+                    Code::RequestTimedOut
+                }
                 AppendError::Refused(
                     Refusal::HomeUnconfirmed { .. }
                     | Refusal::WrongRevision { .. }
