@@ -93,7 +93,8 @@ fn extends(new: &Value, old: &Value) -> bool {
         (Value::Array(new), Value::Array(old)) => {
             new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
         }
-        _ => new == old || unstamped(new).as_ref() == Some(old),
+        // A stamp rises with the region's later events, such as that of an overdue timer.
+        _ => new == old || unstamped(new).is_some_and(|new| Some(new) == unstamped(old)),
     }
 }
 
