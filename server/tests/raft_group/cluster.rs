@@ -104,6 +104,8 @@ impl TestNode {
         }
         let service = RaftService::new(Arc::clone(&identity));
         let config = GroupConfig { identity, shard: SHARD, timings: TIMINGS, seed: self.id };
+        // A process that has ended applies nothing any more.
+        eventually("the last machine is gone", || Arc::strong_count(&self.tally) == 1).await;
         let machine = Tallying::open(&self.tally);
         let net = Arc::new(self.net.clone());
         let group = RaftGroup::start(config, log.clone(), machine, net, self.tls.clone());
