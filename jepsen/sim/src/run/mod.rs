@@ -460,7 +460,8 @@ impl Run {
     /// Waits until the store writes no more by itself. Returns the time that this took.
     fn await_quiet(&mut self) -> anyhow::Result<Duration> {
         let began = self.cluster.elapsed();
-        if self.cluster.shape().deletes {
+        // Compaction by key waits for the other regions, as retention does.
+        if self.cluster.shape().deletes || self.features.has(Feature::Kafka) {
             self.wait_for(DOUBTS_ITS_LOG_FOR, |run| !observe::awaits_a_region(&run.cluster))?;
         }
         let awaited = self.cluster.elapsed();
