@@ -209,8 +209,6 @@ bugs! {
     LastDefinitionCounts = "last-definition-counts",
     /// An event loses to a concurrent event that has lost itself (law 5).
     LosersBeatOthers = "losers-beat-others",
-    /// The retry of a patch overwrites what was written since its first attempt (law 5).
-    RetriedPatchOverwrites = "retried-patch-overwrites",
     /// An event that belongs before those already folded into ordered fields is folded after them
     /// (law 5).
     LateEventFoldedLast = "late-event-folded-last",
