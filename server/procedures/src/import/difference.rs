@@ -136,7 +136,7 @@ fn actions(kind: &Kind, old: &Json, now: &Json) -> Vec<Action> {
     actions
 }
 
-/// Returns patches that turn the object `now` into `old`. Each changes one key, so it is no larger than the one that wrote it.
+/// Returns patches that turn the object `now` into `old`. Each changes one key, so it fits the limit of a value.
 fn patches(old: &Json, now: &Json) -> Vec<Json> {
     let keys: BTreeSet<_> = entries(old).chain(entries(now)).map(|(key, _)| key).collect();
     let of_key = |key: &str| {

@@ -1,4 +1,4 @@
-//! What a user expects of the policies that rank events, in random histories.
+//! Properties that users expect of the policies that rank events, in random histories.
 
 use super::*;
 use crate::aggregate::Input;

@@ -1,4 +1,4 @@
-//! What a session has seen of each aggregate, for `--observed`.
+//! The aggregates that a session has read, for `--observed`.
 //!
 //! The session's own token cannot tell that. After any write, it covers all earlier events of the region, also those that
 //! the session has never read. So the tokens of the reads are kept in a second file.

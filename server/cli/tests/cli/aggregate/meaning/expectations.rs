@@ -1,4 +1,4 @@
-//! What a user expects of losers, merged definitions, bad events, sessions and deleted aggregates.
+//! Results that users expect of losers, merged definitions, bad events, sessions and deleted aggregates.
 
 use super::*;
 
