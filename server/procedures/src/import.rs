@@ -316,6 +316,7 @@ async fn append_events(
     let mut batch = Batch::default();
     let mut unsure = BTreeSet::new();
     let mut retries = 0;
+    let mut forgotten = 0;
     let mut conflicts = 0;
     let mut ended = 0;
     let mut balances = Balances::default();
@@ -356,6 +357,7 @@ async fn append_events(
                 let lost = lost.as_mut().expect("a tail has its replay");
                 lost.push(step.entry, other_id, &mut sender.tally, &mut sender.remarks).await?;
             }
+            Fate::Dropped if entry.is_forgotten() => forgotten += 1,
             Fate::Schema
             | Fate::Progress
             | Fate::Rule
@@ -395,6 +397,10 @@ async fn append_events(
     sender.remarks.count(
         balances.lowered,
         "changes of bounded counters have lower amounts here, because regions have spent an increment that was written twice",
+    );
+    sender.remarks.count(
+        forgotten,
+        "lines are marked $forgotten, and are left out; only an export brings such events",
     );
     sender.remarks.count(retries, "events were written by two regions, and are here once");
     sender.remarks.count(

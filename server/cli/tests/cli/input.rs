@@ -257,3 +257,10 @@ fn a_node_reads_files_of_windows_and_keeps_a_folder_named_tilde() {
     std::fs::create_dir_all(path("~/data")).unwrap();
     check("/~/data");
 }
+
+#[test]
+fn an_import_names_the_forgotten_lines_that_it_leaves_out() {
+    let (_dir, region) = one_region();
+    let line = r#"{"stream":"user-1","type":"Named","data":{"name":"Ada"},"metadata":{"$forgotten":"p1"}}"#;
+    says(&region, "import -", line, "1 lines are marked $forgotten, and are left out");
+}
