@@ -2,8 +2,10 @@
 //!
 //! Define aggregates with [`Client::define`]. Change them with [`AggregateRef::operate`] or a [`Field`].
 //! Read them with [`AggregateRef::get`], [`AggregateRef::watch`] and [`Client::query`].
+//! Keep a copy of them with [`Client::changes`].
 //! `docs/model/aggregates.md` describes the types of fields, and how each merges writes of several regions.
 
+mod changes;
 mod define;
 mod exact;
 pub mod field;
@@ -22,6 +24,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value as Json};
 use tonic::Code;
 
+pub use changes::{Change, ChangePage, Changes};
 pub use define::{DefineError, Defined, DefinitionReport, DefinitionStatus, Settled};
 pub use operate::Operate;
 pub(crate) use operate::operate_at;
@@ -184,7 +187,7 @@ pub struct AggregateRef {
 
 impl AggregateRef {
     /// Limits reads and watches to this part, and to those of further calls. A part is a field, such as
-    /// `title`, or one key of a map, such as `points[ada]`.
+    /// `title`, one key of a map, such as `points[ada]`, or a range of a list, such as `items[0..10]`.
     pub fn select(mut self, part: impl Into<String>) -> Self {
         self.select.push(part.into());
         self
@@ -236,6 +239,14 @@ impl AggregateRef {
     pub fn operate(&self, operations: impl IntoIterator<Item = Operation>) -> Operate {
         let operations = operations.into_iter().collect();
         Operate::new(self.client.clone(), self.stream.clone(), operations)
+    }
+
+    /// Returns the present or the final aggregate, and true if it [exists](Self::exists).
+    #[doc(hidden)]
+    pub async fn get_existing(&self, is_final: bool) -> Result<(ExactAggregate, bool), ReadError> {
+        let wire = self.wire(is_final).await?;
+        let exists = !wire.absent;
+        Ok((ExactAggregate::from_wire(wire)?, exists))
     }
 
     /// Returns false if the stream has no events, or if all are deleted, expired or forgotten. A query leaves out such

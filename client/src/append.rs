@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::{IntoFuture, pending};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anabranch_core::event::ProducerTag;
@@ -112,6 +112,9 @@ impl Appended {
     }
 }
 
+/// Place for the ids of inserted list elements. Programs may construct an [`Appended`], so that cannot get a further field.
+pub(crate) type Inserted = Arc<OnceLock<Vec<String>>>;
+
 /// Append that is being prepared. `.await` sends it. Either all of its events are written or none.
 ///
 /// If the future is dropped while it runs, the outcome is unknown.
@@ -135,6 +138,7 @@ pub struct Append {
     fail_fast: bool,
     done: Option<v1::append_request::Done>,
     operations: Option<v1::PrepareRequest>,
+    inserted: Option<Inserted>,
 }
 
 impl Append {
@@ -159,12 +163,18 @@ impl Append {
             fail_fast: false,
             done: None,
             operations: None,
+            inserted: None,
         }
     }
     pub(crate) fn of_line(mut self, line: Arc<Line>) -> Self {
         self.line = Some(line);
         self
     }
+    /// Puts the ids of the inserted list elements there, once the append is acknowledged.
+    pub(crate) fn noting(self, inserted: Option<Inserted>) -> Self {
+        Self { inserted, ..self }
+    }
+
     /// Lets the node make the event from these operations. Of the append's own event, only the id is sent.
     pub(crate) fn of_operations(self, operations: v1::PrepareRequest) -> Self {
         Self { operations: Some(operations), ..self }
@@ -349,6 +359,7 @@ struct Sending {
     client: Client,
     message: v1::AppendRequest,
     operations: Option<v1::PrepareRequest>,
+    inserted: Option<Inserted>,
     within: Duration,
     deadline: Instant,
     retry_key: RetryKey,
@@ -427,6 +438,7 @@ impl Sending {
             client,
             message,
             operations: append.operations,
+            inserted: append.inserted,
             within,
             deadline,
             retry_key,
@@ -614,6 +626,9 @@ impl Sending {
         };
         self.region().learn_shards(response.shards);
         self.learn(&response.leader, node);
+        if let Some(inserted) = &self.inserted {
+            inserted.get_or_init(|| response.inserted.clone());
+        }
         Appended::from_wire(response, self.retry_key.clone())
             .map_err(|error| Failure::NoAnswer(Status::internal(error.to_string())))
     }

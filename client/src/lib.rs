@@ -86,9 +86,9 @@ mod watchdog;
 
 pub use aggregates::field::{self, Element, Field};
 pub use aggregates::{
-    Aggregate, AggregateRef, Aggregates, Comparison, DefineError, Defined, DefinitionReport,
-    DefinitionStatus, Operate, Operation, OrderedCounts, OrderedField, OrderedValue, Page, Query,
-    Settled,
+    Aggregate, AggregateRef, Aggregates, Change, ChangePage, Changes, Comparison, DefineError,
+    Defined, DefinitionReport, DefinitionStatus, Operate, Operation, OrderedCounts, OrderedField,
+    OrderedValue, Page, Query, Settled,
 };
 pub use anabranch_core::conflict::{ConflictId, Policy, Run, Standing as ConflictStanding};
 pub use anabranch_core::cursor::Cursor;
@@ -125,7 +125,7 @@ pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
 pub use health::status_of_leader;
 pub use login::{Channel, Login};
 pub use producer::Producer;
-pub use projection::{Projection, ProjectionError, ReadModel};
+pub use projection::{AggregateModel, AggregateProjection, Projection, ProjectionError, ReadModel};
 pub use query::{Condition, EventQuery};
 pub use read::{Events, Filter, From, Read};
 pub use residency::{Placeholder, ResidencyError, ResidencyRule, SetResidency};

@@ -3,11 +3,12 @@
 //! A transaction first moves the cursor, on the condition that it is still in its old place. That makes any number of
 //! copies safe, and also a commit whose outcome was unknown.
 
+mod aggregates;
+mod row;
+
 use std::time::Duration;
 
-use anabranch_core::groups::is_name;
 use anabranch_core::{Cursor, ReadOrder};
-use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
@@ -16,9 +17,9 @@ use crate::error::ReadError;
 use crate::event::Event;
 use crate::read::{Filter, From};
 use crate::subscribe::Message;
+pub use aggregates::{AggregateModel, AggregateProjection};
+use row::{CHECK, IfKnown, Row, TABLE, decode, encode};
 
-const TABLE: &str =
-    "CREATE TABLE IF NOT EXISTS anabranch_cursors (name TEXT PRIMARY KEY, cursor TEXT NOT NULL)";
 /// Most events in one transaction, and in one look at the events that wait.
 const BATCH: usize = 1_000;
 /// Time after which a cursor is saved although it has passed no selected event.
@@ -108,7 +109,7 @@ impl Projection {
     /// # Errors
     /// Those of the model, and those of a subscription. Run it again with a new connection.
     pub async fn run<M: ReadModel>(&self, mut model: M) -> Result<(), M::Error> {
-        self.prepare(&mut model, "DO NOTHING").await?;
+        self.prepare(&mut model, IfKnown::Keep).await?;
         loop {
             self.follow(&mut model).await?;
             sleep(STAND_BY).await;
@@ -120,7 +121,7 @@ impl Projection {
     /// # Errors
     /// Those of the model.
     pub async fn rebuild<M: ReadModel>(&self, mut model: M) -> Result<(), M::Error> {
-        self.prepare(&mut model, "DO UPDATE SET cursor = ''").await
+        self.prepare(&mut model, IfKnown::Clear).await
     }
 
     /// Waits until the read model has all events of the client's [session](Client::session). The projection may run
@@ -164,21 +165,14 @@ impl Projection {
         }
     }
 
-    /// Resets the model if its row is new, or if `on_conflict` changes the row.
-    async fn prepare<M: ReadModel>(
-        &self,
-        model: &mut M,
-        on_conflict: &str,
-    ) -> Result<(), M::Error> {
-        let name = self.checked_name()?;
+    /// Resets the model if its row is new, or is cleared.
+    async fn prepare<M: ReadModel>(&self, model: &mut M, known: IfKnown) -> Result<(), M::Error> {
+        let insert = Row::named(&self.name)?.insert(known);
         // In PostgreSQL, this fails if another copy creates the table at the same time.
         if model.query(TABLE).await.is_err() {
             model.query(TABLE).await?;
         }
         model.query("BEGIN").await?;
-        let insert = format!(
-            "INSERT INTO anabranch_cursors VALUES ('{name}', '') ON CONFLICT (name) {on_conflict} RETURNING name"
-        );
         if model.query(&insert).await?.is_some() {
             model.reset().await?;
         }
@@ -209,7 +203,7 @@ impl Projection {
                     .flatten();
             }
             let cursor = subscription.cursor().expect("it began at a cursor");
-            let cursor = BASE64_STANDARD.encode(cursor.encode());
+            let cursor = encode(&cursor.encode());
             if events.is_empty() && (cursor == saved || saved_at.elapsed() < SAVE_IDLE) {
                 if self.saved(model).await? != saved {
                     break;
@@ -231,50 +225,31 @@ impl Projection {
         new: &str,
         events: &[Event],
     ) -> Result<bool, M::Error> {
-        let name = self.checked_name()?;
+        let update = Row::named(&self.name)?.update(old, new);
         model.query("BEGIN").await?;
-        let update = format!(
-            "UPDATE anabranch_cursors SET cursor = '{new}' WHERE name = '{name}' AND cursor = '{old}' RETURNING name"
-        );
         let is_moved = model.query(&update).await?.is_some();
         if is_moved {
             for event in events {
                 model.apply(event).await?;
             }
         }
-        // After an error that `apply` has ignored, PostgreSQL refuses this, but would roll a commit back silently.
-        model.query("SAVEPOINT anabranch").await?;
+        model.query(CHECK).await?;
         model.query("COMMIT").await.map(|_| is_moved)
     }
 
     async fn saved<M: ReadModel>(&self, model: &mut M) -> Result<String, M::Error> {
-        let name = self.checked_name()?;
-        let select = format!("SELECT cursor FROM anabranch_cursors WHERE name = '{name}'");
-        let saved = model.query(&select).await?;
-        Ok(saved.ok_or_else(|| {
-            invalid("name", "has no row in anabranch_cursors; run the projection")
-        })?)
+        let saved = model.query(&Row::named(&self.name)?.select()).await?;
+        Ok(saved.ok_or_else(row::missing)?)
     }
 
-    /// Decodes a saved cursor. Text that passes is safe in a statement.
     fn cursor(&self, saved: &str) -> Result<Cursor, ProjectionError> {
         if saved.is_empty() {
             return Ok(Cursor::start(self.order));
         }
-        let cursor =
-            BASE64_STANDARD.decode(saved).ok().and_then(|bytes| Cursor::decode(bytes.into()).ok());
+        let cursor = Cursor::decode(decode(saved)?).ok();
         cursor.filter(|cursor| cursor.order == self.order).ok_or_else(|| {
             invalid("cursor", "is damaged, or of another order; rebuild the projection")
         })
-    }
-
-    /// Returns the name, which is then safe in a statement.
-    fn checked_name(&self) -> Result<&str, ProjectionError> {
-        if is_name(&self.name) {
-            Ok(&self.name)
-        } else {
-            Err(invalid("name", "must have 1 to 100 letters, digits, '-', '_' or '.'"))
-        }
     }
 }
 

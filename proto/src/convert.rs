@@ -15,6 +15,7 @@ use crate::v1;
 pub use anabranch_core::sequencer::{Expectation, Expected};
 
 mod access;
+mod condition;
 mod groups;
 mod held;
 mod outcome;

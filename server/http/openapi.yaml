@@ -220,6 +220,22 @@ paths:
         "414": {$ref: "#/components/responses/LongHead"}
         "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
+  /v1/categories/{category}/aggregates/changes:
+    parameters: [{$ref: "#/components/parameters/category"}]
+    get:
+      operationId: listChangedAggregates
+      summary: List the aggregates that have changed since a cursor
+      parameters:
+        - {name: cursor, in: query, description: "Cursor of the last answer. Without it, the answers begin with all aggregates.", schema: {$ref: "#/components/schemas/Hex"}}
+        - {name: poll_ms, in: query, description: "Longest wait for a change.", schema: {type: integer, minimum: 0, maximum: 30000, default: 0}}
+        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/wait_ms"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ChangedAggregates"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
+        default: {$ref: "#/components/responses/Failure"}
   /v1/groups/{group}:
     parameters: [{$ref: "#/components/parameters/group"}]
     put:
@@ -625,6 +641,7 @@ components:
         position: {type: integer, minimum: 0, description: "Position of the first event."}
         regions: {type: integer, minimum: 0}
         repeated: {type: boolean}
+        inserted: {type: array, items: {type: string}, description: "Ids of the list elements that the operations have inserted."}
         session_token: {$ref: "#/components/schemas/Hex"}
     Event:
       description: If the payload is not in this region, the type is `$withheld`, and data has the original `type` and the `regions` that hold it.
@@ -706,6 +723,15 @@ components:
         aggregates: {type: array, items: {$ref: "#/components/schemas/Aggregate"}}
         next: {type: string, description: "Empty on the last page."}
         session_token: {$ref: "#/components/schemas/Hex"}
+    ChangedAggregates:
+      type: object
+      required: [aggregates, cursor, reset, caught_up, includes_session]
+      properties:
+        aggregates: {type: array, items: {$ref: "#/components/schemas/Aggregate"}, description: "Remove those that do not exist from your copy, and store the others."}
+        cursor: {$ref: "#/components/schemas/Hex"}
+        reset: {type: boolean, description: "True if the copy must be emptied first."}
+        caught_up: {type: boolean, description: "False if more changes wait."}
+        includes_session: {type: boolean, description: "True if the copy at the request's cursor has all events of the session token."}
     GroupSettings:
       type: object
       additionalProperties: false

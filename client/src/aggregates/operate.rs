@@ -17,7 +17,7 @@ use tonic::{Code, Request, Status};
 
 use super::{Operation, of_category, service};
 use crate::Expect;
-use crate::append::{Append, Appended, Regions, RetryKey};
+use crate::append::{Append, Appended, Inserted, Regions, RetryKey};
 use crate::call::Asking;
 use crate::client::Client;
 use crate::error::{AppendError, Doubt, ReadError};
@@ -42,6 +42,7 @@ pub struct Operate {
     retry_of: Option<RetryKey>,
     retry_elsewhere: bool,
     own_rights_only: bool,
+    inserted: Option<Inserted>,
 }
 
 impl Operate {
@@ -60,6 +61,7 @@ impl Operate {
             retry_of: None,
             retry_elsewhere: false,
             own_rights_only: false,
+            inserted: None,
         }
     }
 
@@ -112,6 +114,17 @@ impl Operate {
     pub fn own_rights_only(mut self, only: bool) -> Self {
         self.own_rights_only = only;
         self
+    }
+
+    /// Applies the operations, as `.await` does. Also returns the ids of the list elements that they have inserted, in
+    /// their order. Nodes before release 0.5.0 return none.
+    ///
+    /// # Errors
+    /// As for an [`Append`].
+    pub async fn with_ids(self) -> Result<(Appended, Vec<String>), AppendError> {
+        let inserted = Inserted::default();
+        let appended = Self { inserted: Some(inserted.clone()), ..self }.await?;
+        Ok((appended, inserted.get().cloned().unwrap_or_default()))
     }
 
     /// Returns the event that contains the operations, checked by a node. Append it to the same stream
@@ -172,7 +185,8 @@ impl Operate {
             .acknowledge(self.regions, self.within)
             .timeout(self.timeout.saturating_sub(started.elapsed()))
             .retry_elsewhere(self.retry_elsewhere)
-            .own_rights_only(self.own_rights_only);
+            .own_rights_only(self.own_rights_only)
+            .noting(self.inserted.clone());
         let append =
             if self.expected == Expect::Any { append } else { append.expect(self.expected) };
         self.retry_of.clone().into_iter().fold(append, Append::retry_of)

@@ -151,6 +151,12 @@ impl Operation {
         self.with_exact("value", value)
     }
 
+    /// Returns true if it names a place in a list by its index.
+    #[doc(hidden)]
+    pub fn has_index(&self) -> bool {
+        self.0.contains_key("at") || self.0.get("to").is_some_and(|to| to.as_u64().is_some())
+    }
+
     /// Returns true if its event may depend on the lists or the regions that the node knows.
     pub(super) fn depends_on_state(&self) -> bool {
         let does = self.0.get("do").and_then(json::Json::as_str);

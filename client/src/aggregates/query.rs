@@ -90,6 +90,12 @@ impl Query {
         });
         self
     }
+    /// Adds conditions that were parsed from text.
+    #[doc(hidden)]
+    pub fn with_conditions(mut self, conditions: Vec<v1::Condition>) -> Self {
+        self.request.conditions.extend(conditions);
+        self
+    }
     /// Shows only this part of each aggregate, like [`AggregateRef::select`](super::AggregateRef::select).
     /// Conditions still see all fields.
     pub fn select(mut self, part: impl Into<String>) -> Self {

@@ -128,6 +128,13 @@ impl Aggregates for Node {
         }))
     }
 
+    async fn changes(
+        &self,
+        _: Request<v1::ChangesRequest>,
+    ) -> Result<Response<v1::ChangesResponse>, Status> {
+        Err(Status::unimplemented("the tests of the feed use real nodes"))
+    }
+
     async fn query(
         &self,
         request: Request<v1::QueryRequest>,

@@ -95,6 +95,10 @@ impl Feature {
     pub const SET_COUNTERS: Self = Self::new(5, "setting a counter");
     /// The functions `day`, `month` and `number` in statements.
     pub const FUNCTIONS: Self = Self::new(5, "this function in a statement");
+    /// Former names of the fields of a definition.
+    pub const RENAMES: Self = Self::new(5, "renaming a field");
+    /// Definitions that refuse the events on which a statement fails.
+    pub const STRICT_DEFINITIONS: Self = Self::new(5, "refusing bad events");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

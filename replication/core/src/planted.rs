@@ -324,6 +324,10 @@ bugs! {
     OldPermissionCounts = "old-permission-counts",
     /// A change is made without a record in the audit log (law of access).
     ChangeNotAudited = "change-not-audited",
+    /// The feed of aggregates does not report the streams of a deletion by retention (law: a copy equals the aggregates).
+    FeedMissesRetention = "feed-misses-retention",
+    /// The feed of aggregates does not report events that have become final (law: a copy equals the aggregates).
+    FeedMissesFinality = "feed-misses-finality",
     /// The signature of a bundle is not checked: a relay invents events of another region (law 4).
     RelayedEventsUnchecked = "relayed-events-unchecked",
     /// A region that lacks a key asks no witnesses: a relay invents events for a guest (law 4).

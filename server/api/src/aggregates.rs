@@ -1,6 +1,8 @@
 //! The service `anabranch.v1.Aggregates`.
 
 mod defining;
+mod feed;
+mod inserted;
 mod operating;
 mod reading;
 
@@ -32,6 +34,7 @@ use super::elsewhere::Via;
 use super::page::page_size;
 use super::refusal::{of_aggregate, write_lost};
 use super::rules::in_each;
+pub(super) use inserted::Insertions;
 use reading::{Reading, wire};
 
 /// Number of aggregates that are read at once.
@@ -62,6 +65,7 @@ impl Service for Api {
         self.finish_defining(&request, &definition).await?;
         if !message.force {
             self.check_statements(&request, &definition).await?;
+            self.check_agreed(&request, &definition).await?;
             self.check_nothing_dropped(&request, &definition).await?;
         }
         in_each(self.shards_of_rules(), |shard| self.define_in(shard, &request, &definition)).await
@@ -212,6 +216,13 @@ impl Service for Api {
             }
         });
         Ok(Response::new(self.while_allowed(pass, quotas, watch)))
+    }
+
+    async fn changes(
+        &self,
+        request: Request<v1::ChangesRequest>,
+    ) -> Result<Response<v1::ChangesResponse>, Status> {
+        self.handle_changes(request).await.map(Response::new)
     }
 
     async fn query(

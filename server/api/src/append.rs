@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anabranch_base::traces::TraceParent;
-use anabranch_core::Region;
 use anabranch_core::format::Feature;
 use anabranch_core::query::Condition;
+use anabranch_core::{Dot, Region};
 use anabranch_engine::gateway::forward::{
     checked_by_version, forwarded_for, hops, is_continuation, was_forwarded,
 };
@@ -17,6 +17,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Response, Status};
 
 use super::Api;
+use super::aggregates::Insertions;
 
 impl Api {
     pub(super) async fn handle_append(
@@ -65,7 +66,13 @@ impl Api {
             }
             self.ready_condition(condition).await.map_err(|status| wire::read_failed(&status))?;
         }
-        let appended = wire::appended(self.gateway.append(call, append).await?);
+        let insertions = Insertions::of(&append.submission.request);
+        let mut appended = wire::appended(self.gateway.append(call, append).await?);
+        if !insertions.is_empty()
+            && let Some(Ok(first)) = appended.first.clone().map(Dot::try_from)
+        {
+            appended.inserted = insertions.ids(&first);
+        }
         Ok(v1::AppendResponse { shards: self.gateway.shards().count().into(), ..appended })
     }
 

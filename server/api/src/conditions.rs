@@ -51,6 +51,9 @@ impl Conditions {
             };
             selection.add(definition, name, &members).map_err(wrong_field)?;
             let kind = definition.fields[name].clone();
+            if kind == Kind::List && !members.is_empty() {
+                return Err(wrong_field(format!("names a range; a condition tests all of {name}")));
+            }
             if matches!(kind, Kind::Ordered(_)) && !matches!(part, Some("settled" | "tentative")) {
                 return Err(wrong_field(format!(
                     "is ordered: say {name}.settled or {name}.tentative"

@@ -100,6 +100,7 @@ pub(super) fn of_aggregate(error: AggregateError, waited: Duration) -> Status {
         AggregateError::Building { .. }
         | AggregateError::Trying { .. }
         | AggregateError::Behind { .. }
+        | AggregateError::Keys(_)
         | AggregateError::Abandoned
         | AggregateError::Closed => Status::unavailable(message),
         AggregateError::States { source, .. } => {

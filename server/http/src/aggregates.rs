@@ -1,9 +1,8 @@
 //! Aggregates and their definitions.
 
 use anabranch_base::hex::to_hex;
-use anabranch_core::aggregate::{Condition, SELECTED_MAX, Sign};
+use anabranch_core::aggregate::SELECTED_MAX;
 use anabranch_engine::gateway::route::decoded;
-use anabranch_proto::v1::condition::Comparison;
 use anabranch_proto::{Message, v1};
 use serde_json::json;
 
@@ -12,6 +11,7 @@ use crate::call::Call;
 use crate::{Answer, Failure, append, follow, show};
 
 const OPERATIONS_MAX: usize = 1_000;
+const POLL_MS_MAX: u32 = 30_000;
 
 pub(crate) async fn define(mut call: Call) -> Answer {
     let request = v1::DefineRequest {
@@ -65,20 +65,6 @@ pub(crate) async fn follow(mut call: Call) -> Answer {
     }))
 }
 
-fn condition(text: &str) -> Result<v1::Condition, Failure> {
-    let Condition { part, sign, value } =
-        text.parse().map_err(|problem: String| Failure::invalid("where", problem))?;
-    let comparison = match sign {
-        Sign::Equal => Comparison::Equal,
-        Sign::NotEqual => Comparison::NotEqual,
-        Sign::Less => Comparison::Less,
-        Sign::LessOrEqual => Comparison::LessOrEqual,
-        Sign::Greater => Comparison::Greater,
-        Sign::GreaterOrEqual => Comparison::GreaterOrEqual,
-    };
-    Ok(v1::Condition { field: part, comparison: comparison.into(), value: value.into() })
-}
-
 pub(crate) async fn list(mut call: Call) -> Answer {
     let request = v1::QueryRequest {
         category: call.name.clone(),
@@ -88,7 +74,7 @@ pub(crate) async fn list(mut call: Call) -> Answer {
             .query
             .all("where")
             .iter()
-            .map(|text| condition(text))
+            .map(|text| text.parse().map_err(|problem: String| Failure::invalid("where", problem)))
             .collect::<Result<_, _>>()?,
         select: call.query.all("select"),
         top: top(&mut call)?,
@@ -103,6 +89,27 @@ pub(crate) async fn list(mut call: Call) -> Answer {
         "aggregates",
         &Vec::from_iter(page.aggregates.iter().map(show::aggregate)),
     ))
+}
+
+pub(crate) async fn changes(mut call: Call) -> Answer {
+    let request = v1::ChangesRequest {
+        category: call.name.clone(),
+        cursor: call.query.bytes("cursor")?.unwrap_or_default(),
+        limit: call.query.limit()?,
+        wait_ms: call.query.number("poll_ms", 0, POLL_MS_MAX)?.unwrap_or_default(),
+        deadline_ms: call.query.wait_ms()?,
+        session_token: call.session_token.clone(),
+    };
+    let page: v1::ChangesResponse =
+        call.ask("/anabranch.v1.Aggregates/Changes", request.encode_to_vec()).await?.read()?;
+    let rest = json!({
+        "cursor": to_hex(&page.cursor),
+        "reset": page.reset,
+        "caught_up": page.caught_up,
+        "includes_session": page.includes_session,
+    });
+    let aggregates = Vec::from_iter(page.aggregates.iter().map(show::aggregate));
+    Ok(show::with_list(&rest, "aggregates", &aggregates))
 }
 
 pub(crate) async fn change(mut call: Call) -> Answer {

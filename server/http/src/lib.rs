@@ -60,6 +60,7 @@ fn router(node: Arc<Node>) -> Router {
         .route("/v1/categories/{category}", get(read::page))
         .route("/v1/categories/{category}/follow", get(follow::events))
         .route("/v1/categories/{category}/aggregates", get(aggregates::list))
+        .route("/v1/categories/{category}/aggregates/changes", get(aggregates::changes))
         .route("/v1/definitions", post(aggregates::define))
         .route("/v1/aggregates/{stream}", get(aggregates::get).post(aggregates::change))
         .route("/v1/aggregates/{stream}/follow", get(aggregates::follow))

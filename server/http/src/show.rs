@@ -77,14 +77,18 @@ pub(crate) fn event(event: &v1::RecordedEvent) -> String {
 
 pub(crate) fn appended(appended: &v1::AppendResponse) -> Value {
     let written = appended.revisions.iter().find(|one| timer::parts(&one.stream).is_none());
-    json!({
+    let mut json = json!({
         "dot": dot(appended.first.as_ref()),
         "revision": written.map(|stream| stream.last_revision),
         "position": appended.position,
         "regions": appended.regions,
         "repeated": appended.repeated,
         "session_token": to_hex(&appended.session_token),
-    })
+    });
+    if !appended.inserted.is_empty() {
+        json["inserted"] = appended.inserted.clone().into();
+    }
+    json
 }
 
 pub(crate) fn aggregate(aggregate: &v1::Aggregate) -> String {

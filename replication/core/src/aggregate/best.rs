@@ -73,6 +73,7 @@ impl Best {
 
     pub(super) fn clear(&mut self, place: &Place<'_>) {
         self.offers.retain(|old| !place.held(&old.tag));
+        self.twins.note_clear(place);
     }
 
     /// Drops offers that can no longer become the best. Every later clear has seen
@@ -87,11 +88,13 @@ impl Best {
         self.twins.settle(self.offers.iter().map(|offer| &offer.tag), stable);
     }
 
-    /// Returns the best value. Retries in opposite orders can replace each other. Then the best of them counts.
+    /// Returns the best value. Retries in opposite orders can replace each other. Then the best of them counts,
+    /// unless it was cleared.
     pub(super) fn value(&self) -> Option<&Value> {
         let is_there = |tag: &Tag| self.offers.iter().any(|offer| offer.tag == *tag);
         let whole = self.offers.iter().find(|offer| self.twins.is_whole(&offer.tag, is_there));
-        whole.or(self.offers.first().filter(|_| self.offers.len() > 1)).map(|offer| &offer.value)
+        let mut tied = self.offers.iter().filter(|offer| !self.twins.is_cleared(&offer.tag));
+        whole.or_else(|| tied.next().filter(|_| tied.next().is_some())).map(|offer| &offer.value)
     }
     /// Returns the number of records that [`settle`](Self::settle) searches.
     pub(super) fn records(&self) -> usize {

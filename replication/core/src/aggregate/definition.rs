@@ -7,6 +7,7 @@ use std::str::FromStr;
 use serde_json::{Map, Value as Json};
 
 use super::operation::{Action, EVENT_TYPE, RIGHTS_TYPE};
+use super::renames;
 use super::statement::{BadStatement, RESERVED, Statement};
 use super::value::Value;
 use crate::declared::Declare;
@@ -19,6 +20,9 @@ pub const ANY_TYPE: &str = "*";
 const OWN_RIGHTS: &str = ", own-rights";
 /// Text after the type of a map in which a removal wins.
 const REMOVE_WINS: &str = ", remove-wins";
+/// Members of a definition that users write.
+const PARTS: [&str; 7] =
+    ["category", "version", "fields", "on", "losers", "formerly", "bad_events"];
 /// Largest number of fields in a definition.
 pub const FIELDS: usize = 64;
 /// Largest number of event types in a definition.
@@ -245,6 +249,10 @@ pub struct Definition {
     pub on: BTreeMap<String, Vec<Statement>>,
     /// Treatment of the losers of conflicts. They count if the definition does not choose.
     pub losers: Option<Losers>,
+    /// Former names of fields. A field also takes the operations on these.
+    pub formerly: BTreeMap<String, BTreeSet<String>>,
+    /// True if appends of events on which a statement fails are refused.
+    pub refuses_bad_events: bool,
 }
 
 /// Reason why a definition is not valid.
@@ -290,7 +298,7 @@ pub enum BadDefinition {
     },
 }
 
-fn form(at: impl Into<String>, problem: impl Into<String>) -> BadDefinition {
+pub(super) fn form(at: impl Into<String>, problem: impl Into<String>) -> BadDefinition {
     BadDefinition::Form { at: at.into(), problem: problem.into() }
 }
 
@@ -335,6 +343,10 @@ impl Definition {
             return Some(Feature::SET_COUNTERS);
         } else if statements().any(Statement::calls_function) {
             return Some(Feature::FUNCTIONS);
+        } else if !self.formerly.is_empty() {
+            return Some(Feature::RENAMES);
+        } else if self.refuses_bad_events {
+            return Some(Feature::STRICT_DEFINITIONS);
         }
         let removal_wins =
             self.fields.values().any(|kind| matches!(kind, Kind::Map(_, Wins::Removal)));
@@ -379,13 +391,10 @@ impl Definition {
     pub fn from_json(json: &Json) -> Result<Self, BadDefinition> {
         at_most("the definition", DEFINITION_BYTES, json.to_string().len(), "bytes")?;
         let object = json.as_object().ok_or_else(|| form("the definition", "is not an object"))?;
-        if let Some(unknown) = object.keys().find(|key| {
-            !["category", "version", "fields", "on", "losers", "format"].contains(&key.as_str())
-        }) {
-            return Err(form(
-                unknown,
-                "is not a known part; a definition has category, version, fields, on, losers",
-            ));
+        let is_known = |key: &str| PARTS.contains(&key) || key == "format";
+        if let Some(unknown) = object.keys().find(|key| !is_known(key)) {
+            let parts = PARTS.join(", ");
+            return Err(form(unknown, format!("is not a known part; a definition has {parts}")));
         }
         let category = object.get("category").and_then(Json::as_str);
         let category = category.ok_or_else(|| form("category", "is missing, or not text"))?;
@@ -404,7 +413,16 @@ impl Definition {
         let on = Self::statements_of(object, &fields)?;
         let losers =
             object.get("losers").map(|losers| Self::losers_of(losers, &fields)).transpose()?;
-        Ok(Self { category: category.into(), version, fields, own_rights, on, losers })
+        let formerly = object.get("formerly").map(|json| renames::read(json, &fields));
+        let formerly = formerly.transpose()?.unwrap_or_default();
+        let refuses_bad_events = match object.get("bad_events") {
+            Some(choice) if choice != "skip" && choice != "refuse" => {
+                return Err(form("bad_events", r#"is neither "skip" nor "refuse""#));
+            }
+            choice => choice.is_some_and(|choice| choice == "refuse"),
+        };
+        let category = category.into();
+        Ok(Self { category, version, fields, own_rights, on, losers, formerly, refuses_bad_events })
     }
 
     fn losers_of(json: &Json, fields: &BTreeMap<String, Kind>) -> Result<Losers, BadDefinition> {
@@ -521,8 +539,10 @@ impl Definition {
     /// Checks a definition before it is declared. Stored definitions need not pass.
     ///
     /// # Errors
-    /// [`BadDefinition::Form`] for a statement with an expression that fails on every event.
+    /// [`BadDefinition::Form`] for a statement with an expression that fails on every event, and for a former name that is
+    /// still in use.
     pub fn check_new(&self) -> Result<(), BadDefinition> {
+        self.check_former_names()?;
         for (event, statements) in &self.on {
             for (nth, statement) in statements.iter().enumerate() {
                 if let Some(mistake) = statement.mistake(self.is_counter(statement.field())) {
@@ -558,6 +578,12 @@ impl Definition {
         });
         if let Some(losers) = self.losers {
             json["losers"] = losers.name().into();
+        }
+        if !self.formerly.is_empty() {
+            json["formerly"] = serde_json::json!(self.formerly);
+        }
+        if self.refuses_bad_events {
+            json["bad_events"] = "refuse".into();
         }
         if let Some(feature) = self.needs() {
             json["format"] = feature.since.0.into();

@@ -10,7 +10,8 @@ pub use id::{ELEMENT_ID_BYTES, ElementId, NoElementId};
 pub(super) use place::Ids;
 
 use super::copies::{Copies, Stored};
-use super::operation::Action;
+use super::operation::{Action, Operation, Operations};
+use super::selection::Indexes;
 use super::tag::{Loader, Mark, Place, Writer};
 use super::value::Value;
 use crate::codec::{DecodeError, Put};
@@ -139,7 +140,7 @@ impl List {
         (slot, twin)
     }
 
-    /// Adds a slot between two others. It becomes a child of the deeper one, which cannot be an ancestor of the other.
+    /// Adds a slot between two others.
     fn add_slot(
         &mut self,
         after: Option<&ElementId>,
@@ -147,11 +148,7 @@ impl List {
         mark: Mark,
         purpose: &[u8],
     ) -> usize {
-        let after = after.map_or(Name::ROOT, ElementId::name);
-        let (parent, side) = match before.map(ElementId::name) {
-            Some(before) if before.depth > after.depth => (before, Side::Left),
-            _ => (after, Side::Right),
-        };
+        let (parent, side) = parent_between(after, before);
         let name = parent.child(side, mark, purpose);
         let parent = self.tree.named(parent);
         self.tree.add(name, Link::Child, parent, side)
@@ -216,10 +213,16 @@ impl List {
     }
 
     pub(super) fn value(&self) -> Json {
-        let shown = |element: &Element| {
+        self.value_at(Indexes::default())
+    }
+
+    pub(super) fn value_at(&self, indexes: Indexes) -> Json {
+        let range = indexes.within(self.tree.sequence.shown());
+        let shown = |number: usize| {
+            let element = &self.elements[number];
             Json::object([("id", self.tree.id(element.home).into()), ("value", element.value())])
         };
-        self.shown().map(shown).collect()
+        self.tree.sequence.elements_from(range.start).take(range.len()).map(shown).collect()
     }
 
     /// Returns true if the list is as if it had never been written.
@@ -264,6 +267,34 @@ impl List {
         let mut list = Self { tree, elements, inserted, cleared: 0, edits };
         (0..count).for_each(|number| list.change(number, |_| {}));
         Ok(list)
+    }
+}
+
+/// Returns the parent and the side of a slot between two others. It is a child of the deeper one, which cannot be an
+/// ancestor of the other.
+fn parent_between(after: Option<&ElementId>, before: Option<&ElementId>) -> (Name, Side) {
+    let after = after.map_or(Name::ROOT, ElementId::name);
+    match before.map(ElementId::name) {
+        Some(before) if before.depth > after.depth => (before, Side::Left),
+        _ => (after, Side::Right),
+    }
+}
+
+impl Operations {
+    /// Returns the ids of the list elements that these operations insert, in an event with this [`identity`](super::identity).
+    pub fn inserted(&self, identity: u128) -> Vec<String> {
+        let id = |(nth, operation): (u32, &Operation)| {
+            let Action::Insert { after, before, .. } = &operation.action else { return None };
+            let (after, before, mark) = (after.as_ref(), before.as_ref(), Mark { identity, nth });
+            Some(match path_of(after).zip(path_of(before)) {
+                Some((after, before)) => Path::between(after, before, mark).text().to_owned(),
+                None => {
+                    let (parent, side) = parent_between(after, before);
+                    parent.child(side, mark, &0_u32.to_le_bytes()).to_string()
+                }
+            })
+        };
+        (0..).zip(&self.operations).filter_map(id).collect()
     }
 }
 

@@ -1,7 +1,8 @@
 //! The merge of definitions that regions have declared with the same version at the same time.
 //!
-//! A *part* is the type of a field, the statements about one field for one event type, or the choice for losers. Each
-//! comes from the latest declaration that has changed it since the previous version. No field is removed.
+//! A *part* is the type of a field, the statements about one field for one event type, or the choice for losers or bad
+//! events. Each comes from the latest declaration that has changed it since the previous version. No field and no former name
+//! is removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,7 +40,9 @@ impl Definition {
         let statements = subjects.into_iter().flat_map(|subject| self.lacks_about(other, subject));
         let losers = other.losers.filter(|_| self.ignores_losers() != other.ignores_losers());
         let losers = losers.map(|losers| format!("losers = {:?}", losers.name()));
-        fields.chain(statements).chain(losers).collect()
+        let bad_events = other.refuses_bad_events && !self.refuses_bad_events;
+        let bad_events = bad_events.then(|| r#"bad_events = "refuse""#.to_owned());
+        fields.chain(statements).chain(losers).chain(bad_events).collect()
     }
 
     fn lacks_about(&self, other: &Self, (event, field): (&str, &str)) -> Vec<String> {
@@ -78,6 +81,14 @@ impl<'a> Versions<'a> {
                 statements.extend(from.about(event, field).into_iter().cloned());
             }
         }
+        all.formerly.clear();
+        for (field, names) in self.highest.iter().flat_map(|one| &one.formerly) {
+            if all.fields.get(field).is_some_and(|kind| kind.obstacle_to_renaming().is_none()) {
+                all.formerly.entry(field.clone()).or_default().extend(names.iter().cloned());
+            }
+        }
+        let strictest = self.choose(|_| true, |one| one.refuses_bad_events.then_some(()));
+        all.refuses_bad_events = strictest.is_some_and(|from| from.refuses_bad_events);
         all.losers = self.choose(|_| true, |one| one.losers).and_then(|from| from.losers);
         // A field with acknowledged operations matters more. The commands then warn that losers count.
         if all.has_bounded_counter() || all.has_ordered() {

@@ -22,12 +22,12 @@
 mod best;
 mod bounded;
 mod catalog;
-mod condition;
 mod copies;
 mod counter;
 mod definition;
 mod document;
 mod ends;
+pub mod feed;
 mod field;
 mod list;
 mod map;
@@ -36,6 +36,7 @@ mod merging;
 mod operation;
 mod ordered;
 mod removals;
+mod renames;
 mod repeats;
 mod selection;
 mod set;
@@ -50,7 +51,6 @@ mod work;
 
 pub(crate) use bounded::Amount;
 pub use catalog::Catalog;
-pub use condition::{Condition, Sign};
 pub(crate) use copies::{Attempt, Copies, Stored, Unstable};
 pub use definition::{ANY_TYPE, BadDefinition, DEFINITION_BYTES, Definition, Kind, Losers, Wins};
 pub use ends::Ends;
@@ -423,4 +423,4 @@ impl State {
     }
 }
 
-const VERSION: u8 = 5;
+const VERSION: u8 = 6;

@@ -1,6 +1,7 @@
 //! Selections: the parts of an aggregate that a reader wants.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::definition::{Definition, Kind};
 use super::field::Field;
@@ -9,10 +10,10 @@ use crate::json::Json;
 /// Largest number of parts in a selection, and of keys at the top of a map.
 pub const SELECTED_MAX: usize = 1000;
 
-/// Keys below a field: one for a map, and any number for a document.
+/// Keys below a field: one for a map, any number for a document, and a range for a list.
 type Path = Vec<String>;
 
-/// Fields, keys of maps, and paths in documents. The default selects everything.
+/// Fields, keys of maps, ranges of lists, and paths in documents. The default selects everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
     /// Keys by field, or `None` for a whole field. `None`: all fields.
@@ -56,6 +57,17 @@ impl Selection {
                 return Err(format!("is not a field of {category}, which has {names}"));
             }
             Some(Kind::Map(..) | Kind::Document) => {}
+            Some(Kind::List) if !path.is_empty() => {
+                if Indexes::read(&path[0]).is_none() {
+                    return Err(format!(
+                        "names a key, but {field} is a list; name a range, such as {field}[0..10] or {field}[-10..]"
+                    ));
+                }
+                let known = self.keys(field).flatten();
+                if known.is_some_and(|known| !known.contains(path)) {
+                    return Err(format!("is a second range of {field}; only one is allowed"));
+                }
+            }
             Some(kind) if !path.is_empty() => {
                 return Err(format!("names a key, but {field} is a {kind}; only maps have keys"));
             }
@@ -103,6 +115,9 @@ impl Selection {
                 let of = |key: &String| Some((key.clone(), map.get(key)?.value(inner)));
                 Json::object(keys.iter().flatten().filter_map(of))
             }
+            (Some(ranges), Kind::List, Field::List(list)) => {
+                list.value_at(Indexes::read(ranges.first()?.first()?)?)
+            }
             (Some(paths), Kind::Document, field) => {
                 only(&field.value(kind), &Vec::from_iter(paths.iter().map(Vec::as_slice)))
                     .unwrap_or_else(|| Json::Object(BTreeMap::new()))
@@ -112,6 +127,34 @@ impl Selection {
             }
             (_, kind, field) => field.value(kind),
         })
+    }
+}
+
+/// Range of a list. The end is not in it. A negative index counts from the end of the list.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Indexes {
+    start: Option<i64>,
+    end: Option<i64>,
+}
+
+impl Indexes {
+    /// Reads a range such as `10..20`, `..5` or `-10..`.
+    fn read(text: &str) -> Option<Self> {
+        let (start, end) = text.split_once("..")?;
+        let index = |text: &str| match text.trim() {
+            "" => Some(None),
+            number => number.parse().ok().map(Some),
+        };
+        Some(Self { start: index(start)?, end: index(end)? })
+    }
+
+    /// Returns the indexes that a list of this length has.
+    pub(super) fn within(self, len: usize) -> Range<usize> {
+        let place = |index: i64| {
+            let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX).min(len);
+            if index < 0 { len - distance } else { distance }
+        };
+        self.start.map_or(0, place)..self.end.map_or(len, place)
     }
 }
 

@@ -43,6 +43,11 @@ impl Set {
 
     /// Removes every member that was seen.
     pub(super) fn clear(&mut self, place: &Place<'_>) {
+        self.remove_seen(place);
+        self.twins.note_clear(place);
+    }
+
+    fn remove_seen(&mut self, place: &Place<'_>) {
         self.members.retain(|_, tags| {
             tags.retain(|old| !place.observed(old));
             !tags.is_empty()
@@ -51,7 +56,7 @@ impl Set {
 
     /// Replaces the members that were seen with one value.
     pub(super) fn replace(&mut self, value: Value, place: &Place<'_>, stable: &Context) {
-        self.clear(place);
+        self.remove_seen(place);
         self.add(value, place, stable);
     }
 
@@ -63,11 +68,14 @@ impl Set {
     pub(super) fn members(&self) -> impl Iterator<Item = &Value> {
         self.members.iter().filter(|(_, tags)| self.twins.any_whole(tags)).map(|(value, _)| value)
     }
-    /// Returns the values of a register. Retries in opposite orders can replace each other. Then all are shown.
+    /// Returns the values of a register. Retries in opposite orders can replace each other. Then all are shown,
+    /// except those that were cleared.
     pub(super) fn values(&self) -> impl Iterator<Item = &Value> {
-        let writes = self.members.values().flatten();
+        let is_left = |tag: &Tag| !self.twins.is_cleared(tag);
+        let writes = self.members.values().flatten().filter(|tag| is_left(tag));
         let is_tie = self.members().next().is_none() && writes.count() > 1;
-        self.members().chain(self.members.keys().filter(move |_| is_tie))
+        let tied = self.members.iter().filter(move |(_, tags)| is_tie && tags.iter().any(is_left));
+        self.members().chain(tied.map(|(value, _)| value))
     }
     /// Returns the number of records that [`settle`](Self::settle) searches.
     pub(super) fn records(&self) -> usize {

@@ -189,6 +189,7 @@ pub struct Statement {
     /// Array for each of whose items the statement applies.
     each: Option<Path>,
     when: Option<Expr>,
+    reads_field: bool,
 }
 
 /// Change that a statement makes to an ordered field.
@@ -267,6 +268,11 @@ impl Statement {
         self.each.is_some() || tokens.any(|(_, token)| token == Token::Sign("*"))
     }
 
+    /// Returns true if the statement reads an ordered field.
+    pub(super) fn reads_field(&self) -> bool {
+        self.reads_field
+    }
+
     /// Returns true if the statement gives its field a value.
     pub(super) fn sets(&self) -> bool {
         self.verb == Verb::Set
@@ -300,8 +306,16 @@ impl Statement {
         }
         let tokens = tokens(text)?;
         let end = text.len();
-        let mut parser =
-            Parser { tokens, next: 0, end, depth: 0, fields, field: String::new(), item_at: None };
+        let mut parser = Parser {
+            tokens,
+            next: 0,
+            end,
+            depth: 0,
+            fields,
+            field: String::new(),
+            item_at: None,
+            has_read_field: false,
+        };
         let field = match parser.take() {
             Some(Token::Word(word)) => (*word).to_owned(),
             _ => return Err(parser.wrong_last("a statement begins with the name of a field")),
@@ -331,8 +345,8 @@ impl Statement {
             return Err(BadStatement::Grammar { at, problem });
         }
         let ordered = ordered(fields).position(|(name, _)| *name == field);
-        let statement =
-            Self { text: text.to_owned(), field, ordered, key, verb, argument, each, when };
+        let (text, reads_field) = (text.to_owned(), parser.has_read_field);
+        let statement = Self { text, field, ordered, key, verb, argument, each, when, reads_field };
         statement.check(fields)?;
         Ok(statement)
     }
@@ -698,6 +712,7 @@ struct Parser<'a> {
     field: String,
     /// Place of the first `@item`.
     item_at: Option<usize>,
+    has_read_field: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -883,6 +898,7 @@ impl<'a> Parser<'a> {
         match (kind(&field), kind(name)) {
             (Some(kind), Some(of)) if kind == "ordered" && of == "ordered" => {
                 let at = ordered(self.fields).position(|(known, _)| known == name);
+                self.has_read_field = true;
                 Ok(Expr::Field { name: name.into(), at: at.expect("the field is ordered") })
             }
             (Some(kind), Some(of)) => Err(BadStatement::Reads { field, kind, read, of }),

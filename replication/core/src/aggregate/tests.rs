@@ -7,6 +7,7 @@ mod documents;
 mod lists;
 mod merging;
 mod numbers;
+mod properties;
 mod selections;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -415,7 +416,7 @@ impl<'a> Spec<'a> {
                         |by: &Write<'_>| Self::seen((by.0, by.1), (one.0, one.1), &by.0.held);
                     !all.iter().any(|by| held(by) && compare(by, one).is_gt())
                 });
-                let counting = Self::whole_or_tied(&all, alive, |_, _| true);
+                let counting = self.whole_or_tied((field, key), alive, |_, _| true);
                 let best = counting.into_iter().max_by(compare);
                 best.map_or(Json::Null, |best| value(best.2).to_json().rounded())
             }
@@ -434,7 +435,7 @@ impl<'a> Spec<'a> {
             Kind::MvRegister | Kind::GSet | Kind::OrSet | Kind::Flag => {
                 let (all, alive) = (self.writes(field, key), Self::additions(&left, key.is_some()));
                 let counting = match kind {
-                    Kind::MvRegister => Self::whole_or_tied(&all, alive, Action::eq),
+                    Kind::MvRegister => self.whole_or_tied((field, key), alive, Action::eq),
                     _ => Self::whole(&all, &alive, Action::eq),
                 };
                 let value = |(_, _, action): Write<'_>| match action {
@@ -477,12 +478,25 @@ impl<'a> Spec<'a> {
     }
 
     fn whole_or_tied(
-        all: &[Write<'a>],
+        &self,
+        (field, key): (&str, Option<&str>),
         alive: Vec<Write<'a>>,
-        alike: impl Fn(&Action, &Action) -> bool,
+        alike: impl Fn(&Action, &Action) -> bool + Copy,
     ) -> Vec<Write<'a>> {
-        let whole = Self::whole(all, &alive, alike);
-        if whole.is_empty() && alive.len() > 1 { alive } else { whole }
+        let all = self.writes(field, key);
+        let is_cleared = |one: &Write<'a>| {
+            self.operations.iter().any(|(clear, _, operation)| {
+                let here = operation.field == field
+                    && (operation.key.is_none() || operation.key.as_deref() == key);
+                let clears = matches!(operation.action, Action::Clear | Action::RemoveKey);
+                here && clears && clear.held.covers_dot(&one.0.dot)
+            })
+        };
+        let uncleared = Vec::from_iter(all.iter().filter(|one| !is_cleared(one)).copied());
+        let mut tied = Self::whole(&all, &uncleared, alike);
+        tied.retain(|one| alive.iter().any(|it| it.0.dot == one.0.dot && it.1 == one.1));
+        let whole = Self::whole(&all, &alive, alike);
+        if whole.is_empty() && tied.len() > 1 { tied } else { whole }
     }
 
     /// Returns the additions that nothing took back.

@@ -1,6 +1,6 @@
 //! Trials of a new definition on stored events: what counts now, and would not count any more.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
 use super::definition::Definition;
@@ -66,7 +66,8 @@ pub struct Trial {
 impl Trial {
     /// Begins a trial. Returns `None` if the definitions alone show that nothing can be dropped.
     pub fn of(old: &Definition, new: &Definition) -> Option<Self> {
-        let keeps_fields = old.fields.iter().all(|(name, kind)| new.fields.get(name) == Some(kind));
+        let keeps_fields = old.fields.iter().all(|(name, kind)| new.fields.get(name) == Some(kind))
+            && old.formerly == new.formerly;
         let adds_statements = new.on.iter().any(|(event, statements)| {
             let known = old.on.get(event).into_iter().flatten();
             statements.iter().any(|new| known.clone().all(|old| old.text() != new.text()))
@@ -92,7 +93,16 @@ impl Trial {
             return;
         };
         if [EVENT_TYPE, RIGHTS_TYPE].contains(&input.kind) {
-            let lost = old.operations.into_iter().filter(|(nth, _)| new.skipped.contains(nth));
+            let next = &self.definitions[1];
+            let kept =
+                BTreeSet::from_iter(new.operations.iter().map(|(nth, one)| (*nth, &*one.field)));
+            let lost = old.operations.into_iter().filter(|(nth, one)| {
+                // The field stays, but no longer has the former name that this operation was sent with.
+                let is_unclaimed = next.fields.contains_key(&one.field)
+                    && !one.action.is_about_rights()
+                    && !kept.contains(&(*nth, &*one.field));
+                new.skipped.contains(nth) || is_unclaimed
+            });
             lost.for_each(|(_, lost)| *self.dropped.operations.entry(lost.field).or_default() += 1);
             return;
         }

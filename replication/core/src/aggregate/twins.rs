@@ -20,6 +20,8 @@ struct Records {
     recent: Copies<Mark, ()>,
     /// All copies of each write that has several.
     copies: BTreeMap<Tag, Vec<Tag>>,
+    /// Events that a clear has seen.
+    cleared: Context,
 }
 
 impl Stored for () {
@@ -35,7 +37,7 @@ impl Twins {
         if !place.may_repeat {
             return;
         }
-        let Records { recent, copies } = &mut **self.0.get_or_insert_default();
+        let Records { recent, copies, .. } = &mut **self.0.get_or_insert_default();
         let identity = place.mark.identity ^ xxhash_rust::xxh3::xxh3_128(target);
         let mark = Mark { identity, ..place.mark };
         let earlier = recent.unheard(&mark, place.held).iter();
@@ -48,6 +50,18 @@ impl Twins {
         }
         recent.take(mark, place.attempt(()), place.held);
         recent.settle(stable);
+    }
+
+    /// Notes a clear. Without records, no write that it has seen can have another copy.
+    pub(super) fn note_clear(&mut self, place: &Place<'_>) {
+        self.0.iter_mut().for_each(|records| records.cleared.merge(place.held));
+    }
+
+    /// Returns true if a clear has seen a copy of the write.
+    pub(super) fn is_cleared(&self, tag: &Tag) -> bool {
+        let cleared = self.0.as_ref().map(|records| &records.cleared);
+        let has = |copy: &Tag| cleared.is_some_and(|cleared| copy.seq <= cleared.seq(&copy.origin));
+        self.copies_of(tag).iter().any(has)
     }
 
     /// Returns all copies of a write that has several.
@@ -120,6 +134,7 @@ impl Twins {
             out.tag(tag);
             out.tags(copies);
         }
+        records.cleared.encode(&mut out.bytes);
     }
 
     pub(super) fn decode(from: &mut Loader) -> Result<Self, DecodeError> {
@@ -130,6 +145,7 @@ impl Twins {
         let count = from.reader.count("doubled writes", 4)?;
         let copies = (0..count).map(|_| Ok((from.tag()?, from.tags()?)));
         let copies = copies.collect::<Result<_, DecodeError>>()?;
-        Ok(Self(Some(Box::new(Records { recent, copies }))))
+        let cleared = Context::decode(&mut from.reader)?;
+        Ok(Self(Some(Box::new(Records { recent, copies, cleared }))))
     }
 }

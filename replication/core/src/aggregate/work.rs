@@ -4,12 +4,16 @@ use std::collections::BTreeSet;
 
 use super::definition::{Definition, Kind};
 use super::operation::{Action, BadOperation, EVENT_TYPE, Operation, Operations, RIGHTS_TYPE};
-use super::statement::{ITEMS, Scope, Statement};
+use super::statement::{BadPayload, ITEMS, Payload, Scope, Statement};
 use super::value::Value;
 use super::{BadEvent, Input};
 use crate::context::Context;
+use crate::event::Event;
+use crate::happened::Happened;
+use crate::id::Origin;
 use crate::json::Number;
 use crate::planted::{self, Bug};
+use crate::stamp::Stamp;
 
 /// Operations that an event is to do, each with its number in the event.
 #[derive(Default)]
@@ -35,7 +39,10 @@ impl Work {
         let mut work = Self { observed, ..Self::default() };
         // An operation was checked against the definition of its time. It must not depend on
         // whether the others of its event fit a later one.
-        for (nth, operation) in (0..).zip(sent.operations) {
+        let operations = (0..).zip(sent.operations).flat_map(|(nth, operation)| {
+            under_present_names(operation, definition).map(move |operation| (nth, operation))
+        });
+        for (nth, operation) in operations {
             match fitted(operation, definition, input) {
                 Ok(operation) => work.operations.extend(operation.map(|fitted| (nth, fitted))),
                 Err(bad) if planted::is(Bug::RetiredFieldDropsEvent) => return Err(bad.into()),
@@ -104,6 +111,48 @@ impl Work {
         let mut undone: Vec<bool> = undone.collect();
         undone.reverse();
         undone
+    }
+}
+
+/// Returns an operation for each field that has its name, or had it. Returns the operation itself if there is none.
+fn under_present_names(
+    operation: Operation,
+    definition: &Definition,
+) -> impl Iterator<Item = Operation> + use<> {
+    let rename = |field: &String| Operation { field: field.clone(), ..operation.clone() };
+    let renamed = Vec::from_iter(definition.renamed(&operation.field).map(rename));
+    let stays = renamed.is_empty() || definition.fields.contains_key(&operation.field);
+    stays.then_some(operation).into_iter().chain(renamed)
+}
+
+impl Definition {
+    /// Returns the problem of the first statement that would fail on an ordinary event, if `origin` wrote it at this time.
+    ///
+    /// A statement that reads ordered fields is tried on their starting values, and fails only for a payload that lacks a path.
+    pub fn misfit(&self, event: &Event, origin: &Origin, now: Stamp) -> Option<BadEvent> {
+        let happened = Happened::read(event.metadata.iter().map(|(key, value)| (&**key, &**value)));
+        let scope = Scope {
+            payload: &Payload::new(&event.payload),
+            item: None,
+            stream: &event.stream,
+            kind: &event.kind,
+            region: happened.region.unwrap_or(origin.region.as_str()),
+            unix_ms: happened.unix_ms.unwrap_or(now.unix_ms()),
+            ordered: &Vec::from_iter(self.ordered().map(|(_, first)| first.clone())),
+        };
+        self.statements(&event.kind).find_map(|statement| {
+            if statement.ordered().is_none() {
+                return Work::default().add(self, statement, scope, 0).err();
+            }
+            let tried = statement.scopes(scope).and_then(|mut scopes| {
+                scopes.try_for_each(|scope| statement.change(&scope).map(drop))
+            });
+            let source = tried.err().filter(|source| {
+                !statement.reads_field()
+                    || matches!(source, BadPayload::NoJson(_) | BadPayload::NoPath(_))
+            })?;
+            Some(BadEvent::Statement { text: statement.text().to_owned(), source })
+        })
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use anabranch_core::Context;
 use anabranch_core::aggregate::{DEFINITION_BYTES, Definition, Dropped};
 use anabranch_core::declared::Declare;
 use anabranch_core::json::vet;
+use anabranch_core::{Context, Refusal};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::{convert, v1};
 use anabranch_views::read::Target;
+use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
 use super::{refused, soon};
@@ -29,7 +30,7 @@ fn wrong(problem: &dyn std::fmt::Display) -> Status {
 }
 
 impl Api {
-    /// Refuses a new version with a statement that can never succeed.
+    /// Refuses a new version with a mistake that stored definitions may have.
     pub(super) async fn check_statements(
         &self,
         request: &Request<v1::DefineRequest>,
@@ -43,6 +44,28 @@ impl Api {
         } else {
             Err(wrong(&bad))
         }
+    }
+
+    /// Refuses a higher version while another region may have declared the present one in another way. A higher version is
+    /// not merged, so that region's events would stop counting.
+    pub(super) async fn check_agreed(
+        &self,
+        request: &Request<v1::DefineRequest>,
+        next: &Definition,
+    ) -> Result<(), Status> {
+        let Definition { category, version, .. } = next;
+        let first = self.gateway.shards().first();
+        let (known, _) = self.known_definition(first, request.get_ref(), category).await?;
+        let Some(known) = known.filter(|known| known.version < *version) else { return Ok(()) };
+        let deadline = Instant::now() + self.session_wait(request.get_ref().deadline_ms);
+        if first.aggregates().await_agreed(category, deadline).await.map_err(refused)? {
+            return Ok(());
+        }
+        Err(convert::refusal_status(Refusal::no_leader(format!(
+            "not all regions have confirmed version {} of {category}. Version {version} would replace what they have \
+             declared meanwhile, so wait until they are connected, or force the change",
+            known.version
+        ))))
     }
 
     /// Refuses the next version of a definition if stored operations or events would stop counting.

@@ -147,6 +147,7 @@ impl Api {
         let definition = aggregates.newest(name, deadline).await.map_err(refused)?;
         let definition = definition.ok_or_else(|| no_definition(name))?;
         let mut sent = parse(&request.operations)?;
+        let former_names = Vec::from_iter(sent.iter_mut().map(|json| rename(json, &definition)));
         let mut is_placed = sent.iter().any(|json| does(json) == "spread");
         if sent.iter().any(|json| matches!(does(json), "move" | "update")) {
             self.require(Feature::AGGREGATES, "operations").await?;
@@ -166,12 +167,16 @@ impl Api {
         }
         let holders = || shard.state().region(|region| holders_of_rights(region, &stream));
         let mut operations = Vec::with_capacity(sent.len());
-        for (nth, json) in sent.into_iter().enumerate() {
-            let read = read(json, &definition, holders).map_err(|problem| wrong(nth, &problem))?;
-            operations.extend(read);
+        let mut needed = None;
+        for (nth, (json, former)) in sent.into_iter().zip(former_names).enumerate() {
+            for one in read(json, &definition, holders).map_err(|problem| wrong(nth, &problem))? {
+                needed = needed.or(one.needs(&definition));
+                // A retry of an attempt from before the rename must give the same event.
+                operations.push(Operation { field: former.clone().unwrap_or(one.field), ..one });
+            }
         }
         check_count(operations.len())?;
-        if let Some(feature) = operations.iter().find_map(|one| one.needs(&definition)) {
+        if let Some(feature) = needed {
             self.require(feature, "operations").await?;
         }
         let of_rights = operations.iter().filter(|one| one.action.is_about_rights()).count();
@@ -227,6 +232,16 @@ fn parse(operations: &[String]) -> Result<Vec<Json>, Status> {
             .map_err(|error| wrong(nth, &format!("is not valid JSON: {error}")))
     };
     operations.iter().enumerate().map(parse).collect()
+}
+
+/// Gives an operation the present name of its field. Returns the former name, if it had one.
+fn rename(operation: &mut Json, definition: &Definition) -> Option<String> {
+    let Json::Object(members) = operation else { return None };
+    let field = members.get("field")?.as_str()?;
+    let former = (!definition.fields.contains_key(field)).then(|| field.to_owned())?;
+    let present = definition.renamed(&former).next()?.clone();
+    members.insert("field".into(), present.into());
+    Some(former)
 }
 
 fn does(operation: &Json) -> &str {

@@ -26,7 +26,7 @@ const KURRENTDB: [(&str, &str); 14] = [
 ];
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 58] = [
+const METHODS: [(&str, &str); 59] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -50,6 +50,7 @@ const METHODS: [(&str, &str); 58] = [
     ("Aggregates", "Prepare"),
     ("Aggregates", "Query"),
     ("Aggregates", "Watch"),
+    ("Aggregates", "Changes"),
     ("Aggregates", "Define"),
     ("Aggregates", "Definitions"),
     ("Retention", "Truncate"),

@@ -150,13 +150,23 @@ pub async fn run(args: Args) -> Result<Exit> {
 
 /// Prints the result of an append to `stream`.
 pub fn tell(stream: &str, outcome: Result<Appended, AppendError>, as_json: bool) -> Result<Exit> {
+    tell_inserted(stream, outcome, &[], as_json)
+}
+
+/// Does the same as [`tell`], and prints the ids of the list elements that were inserted.
+pub fn tell_inserted(
+    stream: &str,
+    outcome: Result<Appended, AppendError>,
+    inserted: &[String],
+    as_json: bool,
+) -> Result<Exit> {
     match outcome {
         Ok(appended) => {
-            print(stream, &appended, as_json);
+            print(stream, &appended, inserted, as_json);
             Ok(Exit::Done)
         }
         Err(AppendError::RegionsShort { wanted, reached, appended }) => {
-            print(stream, &appended, as_json);
+            print(stream, &appended, inserted, as_json);
             bail!(
                 "the event was written, but only {reached} of {wanted} regions have confirmed it \
                  so far"
@@ -214,11 +224,11 @@ fn refused(stream: &str, error: AppendError) -> anyhow::Error {
     anyhow::Error::new(error).context("nothing was written")
 }
 
-fn print(stream: &str, appended: &Appended, as_json: bool) {
+fn print(stream: &str, appended: &Appended, inserted: &[String], as_json: bool) {
     let dot = &appended.first;
     let revision = appended.revision_of(stream);
     if as_json {
-        let outcome = json!({
+        let mut outcome = json!({
             "dot": dot.to_string(),
             "revision": revision,
             "position": appended.position,
@@ -226,6 +236,9 @@ fn print(stream: &str, appended: &Appended, as_json: bool) {
             "repeated": appended.repeated,
             "regions": appended.regions,
         });
+        if !inserted.is_empty() {
+            outcome["inserted"] = inserted.into();
+        }
         println!("{outcome}");
         return;
     }
@@ -235,7 +248,12 @@ fn print(stream: &str, appended: &Appended, as_json: bool) {
         regions => format!("{regions} regions"),
     };
     let line = format!("{stream}{revision}  {dot}  position {}, in {held_by}", appended.position);
-    println!("{}", clean(&line));
+    let ids = if inserted.is_empty() {
+        String::new()
+    } else {
+        format!(", inserted {}", inserted.join(" "))
+    };
+    println!("{}", clean(&(line + &ids)));
 }
 
 #[cfg(test)]

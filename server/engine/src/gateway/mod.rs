@@ -90,6 +90,7 @@ use anabranch_core::refusal::Inactive;
 use anabranch_core::{Refusal, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_raft::Identity;
+use anabranch_views::aggregates::Definitions;
 use anabranch_views::schemas::Schemas;
 use futures_util::stream::BoxStream;
 use tokio::sync::watch;
@@ -144,6 +145,7 @@ struct Inner {
     coordinator: OnceLock<Arc<dyn Coordinate>>,
     kafka_groups: OnceLock<Weak<dyn KafkaGroups>>,
     schemas: Schemas,
+    definitions: Definitions,
     compared: sessions::Compared,
     /// True until the node has written what its restore has left to it.
     is_restoring: watch::Sender<bool>,
@@ -182,6 +184,7 @@ impl Gateway {
             coordinator: OnceLock::new(),
             kafka_groups: OnceLock::new(),
             schemas: Schemas::default(),
+            definitions: Definitions::default(),
             compared: Default::default(),
             is_restoring: watch::Sender::new(false),
             no_old_node_at: Default::default(),

@@ -1,14 +1,16 @@
-//! Checks appends against the schemas of their categories, and a new schema against the one before it.
+//! Checks appends against the schemas and the strict definitions of their categories, and a new schema against the one before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
+use anabranch_core::aggregate::Definition;
 use anabranch_core::event::{Event, category};
+use anabranch_core::happened::{ORIGIN_KEY, RECOVERED_KEY};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::subject::FORGOTTEN;
-use anabranch_core::{Refusal, timer};
+use anabranch_core::{Refusal, Stamp, timer};
 use anabranch_schema::{EVENT_TYPE, STREAM_PREFIX, Schema};
 use anabranch_views::schemas::Current;
 
@@ -19,6 +21,11 @@ use crate::shard::Shard;
 
 fn category_of(event: &Event) -> &str {
     category(timer::target_of(&event.stream))
+}
+
+/// Returns true if an import or a recovery brings the event back. A region may have accepted it before it had the definition.
+fn was_stored(event: &Event) -> bool {
+    [ORIGIN_KEY, RECOVERED_KEY].iter().any(|key| event.metadata.contains_key(*key))
 }
 
 impl Gateway {
@@ -51,6 +58,27 @@ impl Gateway {
         })
     }
 
+    /// Returns the definitions of those of these categories that refuse bad events.
+    async fn strict_definitions(
+        &self,
+        shard: &Shard,
+        categories: &BTreeSet<&str>,
+    ) -> Result<BTreeMap<String, Arc<Definition>>, Refusal> {
+        let mut found = BTreeMap::new();
+        for &category in categories {
+            let definition = self.inner.definitions.of(&**shard.state(), category).await;
+            let definition = definition.map_err(|error| {
+                let why = anabranch_core::errors::causes(&error);
+                Refusal::no_leader(format!(
+                    "this node cannot read the definition of {category}: {why}"
+                ))
+            })?;
+            let strict = definition.filter(|definition| definition.refuses_bad_events);
+            found.extend(strict.map(|definition| (category.to_owned(), definition)));
+        }
+        Ok(found)
+    }
+
     /// Checks a submission at the leader. A commit, a firing and a retry pass: they were checked when an earlier schema applied.
     pub(super) async fn check_schemas(
         &self,
@@ -77,12 +105,15 @@ impl Gateway {
         events: &[Event],
     ) -> Result<(), Refusal> {
         let runs = events.chunk_by(|one, next| category_of(one) == category_of(next));
-        let categories = runs.map(|run| category_of(&run[0])).collect();
+        let categories: BTreeSet<_> = runs.map(|run| category_of(&run[0])).collect();
+        let definitions = self.strict_definitions(shard, &categories).await?;
         let schemas = self.schemas(shard, categories).await?;
-        if schemas.is_empty() {
+        if schemas.is_empty() && definitions.is_empty() {
             return Ok(());
         }
         let events = events.to_vec();
+        let origin = shard.state().region(|region| region.origin().cloned());
+        let now = Stamp::from_unix_ms(self.clock().unix_ms());
         account
             .append_work(move |awaited| {
                 for (nth, event) in events.iter().enumerate().take_while(|_| awaited.still()) {
@@ -90,19 +121,25 @@ impl Gateway {
                     let event = scheduled.as_ref().unwrap_or(event);
                     let category = category(&event.stream);
                     // A forgotten event, as an import brings it, has no payload.
-                    let is_exempt =
-                        event.is_of_the_store() || event.metadata.contains_key(FORGOTTEN);
-                    let Some(schema) = schemas.get(category).filter(|_| !is_exempt) else {
+                    if event.is_of_the_store() || event.metadata.contains_key(FORGOTTEN) {
                         continue;
+                    }
+                    let refuse = |problem: String| {
+                        let problem =
+                            format!("{:.80} of category {category:.80} {problem}", event.kind);
+                        Invalid::new(format!("events[{nth}].payload"), problem, 0, 0)
                     };
-                    schema.check(&event.kind, &event.payload).map_err(|broken| {
-                        Invalid::new(
-                            format!("events[{nth}].payload"),
-                            format!("{:.80} of category {category:.80} {broken}", event.kind),
-                            0,
-                            0,
-                        )
-                    })?;
+                    if let Some(schema) = schemas.get(category) {
+                        let checked = schema.check(&event.kind, &event.payload);
+                        checked.map_err(|broken| refuse(broken.to_string()))?;
+                    }
+                    if let Some((definition, origin)) =
+                        definitions.get(category).zip(origin.as_ref())
+                        && !was_stored(event)
+                        && let Some(bad) = definition.misfit(event, origin, now)
+                    {
+                        return Err(refuse(format!("does not fit the definition: {bad}")).into());
+                    }
                 }
                 Ok(())
             })

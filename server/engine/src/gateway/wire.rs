@@ -190,8 +190,9 @@ pub fn appended(appended: Appended) -> v1::AppendResponse {
         repeated: appended.repeated,
         regions: appended.regions,
         leader: appended.leader,
-        // The service tells its callers.
+        // The service tells its callers these two.
         shards: 0,
+        inserted: Vec::new(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reasons why an aggregate cannot be returned.
 
+use anabranch_base::keys::KeyError;
 use anabranch_core::Context;
 use anabranch_log::derived::states::StateError;
 use anabranch_log::store::StoreError;
@@ -89,6 +90,9 @@ pub enum AggregateError {
         /// Error of the store.
         source: StateError,
     },
+    /// The keys of subjects cannot be read.
+    #[error(transparent)]
+    Keys(#[from] KeyError),
     /// The caller is gone, so the work was abandoned.
     #[error("the caller is gone")]
     Abandoned,

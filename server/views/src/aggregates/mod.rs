@@ -15,6 +15,7 @@
 mod cache;
 mod categories;
 mod error;
+mod feed;
 mod follow;
 mod in_order;
 mod losers;
@@ -25,16 +26,20 @@ mod seen;
 mod settled;
 #[cfg(test)]
 mod tests;
+mod touched;
 mod trying;
 mod walk;
 mod without;
 mod writing;
 
 pub use error::AggregateError;
+pub use feed::causes;
 pub use projection::{Page, Parts, Shown, ShownOrdered, Tally};
 pub use residence::Residence;
 pub(crate) use seen::each;
+pub use writing::Definitions;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
@@ -231,12 +236,7 @@ impl<V: View> Aggregates<V> {
         deadline: Instant,
     ) -> Result<Page, AggregateError> {
         let page = move |served: &Projection, view: &V, awaited: &Awaited| {
-            let page = served.page(view, after.as_deref(), limit, &parts);
-            let Some(page) = page.map_err(|error| of_pass(served, error))? else { return Ok(None) };
-            let completed = |shown| completed(served, view, awaited, &parts, shown);
-            // None if the aggregates were given up in the meantime.
-            let all: Result<Option<_>, _> = page.aggregates.into_iter().map(completed).collect();
-            Ok(all?.map(|aggregates| Page { aggregates, is_last: page.is_last }))
+            whole_page(served, view, awaited, None, (after.as_deref(), limit), &parts)
         };
         self.read(category, session, deadline, page).await
     }
@@ -412,6 +412,22 @@ fn referring(view: &impl View, residence: Residence) -> Residence {
         }
         other => other,
     }
+}
+
+/// Does the same as [`Projection::page`], and adds the ordered fields.
+fn whole_page(
+    served: &Projection,
+    view: &impl View,
+    awaited: &Awaited,
+    among: Option<&BTreeSet<String>>,
+    range: (Option<&str>, usize),
+    parts: &Parts,
+) -> Result<Option<Page>, AggregateError> {
+    let page = served.page(view, among, range, parts).map_err(|error| of_pass(served, error))?;
+    let Some(Page { aggregates, is_last }) = page else { return Ok(None) };
+    let completed = |shown| completed(served, view, awaited, parts, shown);
+    let all: Result<Option<_>, _> = aggregates.into_iter().map(completed).collect();
+    Ok(all?.map(|aggregates| Page { aggregates, is_last }))
 }
 
 /// Adds the ordered fields, if there are any. Returns None if the aggregates were given up in the meantime.

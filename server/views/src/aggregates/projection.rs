@@ -1,6 +1,8 @@
 //! The aggregates of one definition: the states of the merged fields, their progress, and the settled part of
 //! the ordered fields, if the definition has any.
 
+use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use anabranch_core::aggregate::{Definition, Kind, Selection};
@@ -181,7 +183,7 @@ struct Folding {
 /// the smaller bytes.
 const SETTLED: u8 = 2;
 /// Byte after the counts in the progress. It rises when the same events give other states, so that these are folded again.
-const RULES_VERSION: u8 = 4;
+const RULES_VERSION: u8 = 5;
 /// Most flushes in a row that write nothing.
 const POSTPONED_MAX: u32 = 30;
 /// Bytes of states after which a page ends.
@@ -348,12 +350,12 @@ impl Projection {
     }
 
     /// Returns the merged fields of the aggregates after the stream `after`: up to `limit`, and about [`PAGE_BYTES`].
-    /// Returns None once the aggregates are given up.
+    /// It chooses `among` these streams, or among all. Returns None once the aggregates are given up.
     pub(super) fn page(
         &self,
         view: &impl View,
-        after: Option<&str>,
-        limit: usize,
+        among: Option<&BTreeSet<String>>,
+        (after, limit): (Option<&str>, usize),
         parts: &Parts,
     ) -> Result<Option<Page>, PassError> {
         let mut folding = self.folding.lock();
@@ -364,7 +366,14 @@ impl Projection {
         let mut bytes = 0;
         while page.aggregates.len() < limit && bytes < PAGE_BYTES && !page.is_last {
             let after = page.aggregates.last().map(|last| &*last.stream).or(after);
-            let Some(stream) = folding.cache.next_stream(after)? else {
+            let next = match among {
+                Some(streams) => {
+                    let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+                    streams.range::<str, _>((from, Bound::Unbounded)).next().cloned()
+                }
+                None => folding.cache.next_stream(after)?,
+            };
+            let Some(stream) = next else {
                 page.is_last = true;
                 continue;
             };
@@ -377,6 +386,8 @@ impl Projection {
                 folding.cache.release(&stream);
             }
         }
+        let last = page.aggregates.last().map(|last| &last.stream);
+        page.is_last |= among.is_some_and(|streams| streams.last() == last);
         folding.tidy_up()?;
         Ok(Some(page))
     }

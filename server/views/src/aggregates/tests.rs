@@ -1,5 +1,6 @@
 //! Aggregates over real logs and stores, in several regions.
 
+mod feed;
 mod ordered;
 mod reading;
 mod resident;
@@ -424,7 +425,7 @@ fn aggregates_that_were_given_up_return_nothing_to_late_readers() {
     kept.follow();
     let show = |of: &Projection| of.show(&*sites[0], "file-a", &Parts::default()).unwrap();
     assert_eq!(show(&held), None, "another definition took its place");
-    assert!(held.page(&*sites[0], None, 9, &Parts::default()).unwrap().is_none());
+    assert!(held.page(&*sites[0], None, (None, 9), &Parts::default()).unwrap().is_none());
 
     let held = Arc::clone(&kept.board.serving()["file"]);
     kept.follower.give_up(&StateError::OutOfUse);

@@ -42,6 +42,11 @@ impl Regions {
         self.healed = self.events.len();
     }
 
+    /// Returns all events in the global order.
+    pub(super) fn by_stamp(&self) -> &[Sent] {
+        &self.events
+    }
+
     /// Returns the events that a region holds, and then those that it lacks.
     pub(super) fn log(&self, region: &str) -> (Vec<&Sent>, Vec<&Sent>) {
         let (shared, apart) = self.events.split_at(self.healed);
@@ -382,4 +387,114 @@ fn a_new_definition_has_no_statement_that_can_never_succeed() {
             .to_string()
             .ends_with(r#"needs quotes: "order.placed""#)
     );
+}
+
+fn renamed(version: u32, fields: Json, formerly: Json) -> Result<Definition, BadDefinition> {
+    Definition::from_json(
+        &json!({ "category": "c", "version": version, "fields": fields, "formerly": formerly }),
+    )
+}
+
+#[test]
+fn a_renamed_field_keeps_its_operations() {
+    let mut regions = shelf();
+    let fields = json!({ "stock": "pn-counter", "note": "lww-register" });
+    let next = renamed(2, fields.clone(), json!({ "stock": ["on_hand"] })).unwrap();
+    assert_eq!(Definition::from_json(&next.to_json()).as_ref(), Ok(&next));
+    assert_eq!(regions.dropped_by(&next).unwrap(), "");
+    regions.definition = next;
+    regions.send("us", json!([{ "field": "stock", "do": "increment", "by": 8 }]));
+    assert_eq!((regions.value("stock"), regions.state().bad()), (json!(70), 0));
+    let forgetful = renamed(3, fields, json!({})).unwrap();
+    assert_eq!(regions.dropped_by(&forgetful).unwrap(), "3 operations on stock");
+}
+
+#[test]
+fn a_rename_and_another_change_of_the_same_version_both_count() {
+    let mut regions = shelf();
+    let renaming =
+        renamed(2, json!({ "stock": "pn-counter" }), json!({ "stock": ["on_hand"] })).unwrap();
+    let other = renamed(2, json!({ "on_hand": "pn-counter", "up": "flag" }), json!({})).unwrap();
+    let mut catalog = Catalog::default();
+    for (nth, one) in (1..).zip([&regions.definition, &renaming, &other]) {
+        let (stream, json) = ("$definition-c", one.to_json().to_string());
+        catalog
+            .take(dot("eu", nth), at(nth), stream, "DefinitionDeclared", json.as_bytes())
+            .unwrap();
+    }
+    regions.definition = Definition::clone(catalog.of("c").unwrap());
+    assert_eq!([regions.value("stock"), regions.value("on_hand")], [62, 62]);
+    assert_eq!(regions.dropped_by(&other).unwrap(), "", "the old field still has them all");
+    let both =
+        renamed(3, json!({ "stock": "pn-counter", "on_hand": "pn-counter" }), json!({})).unwrap();
+    assert_eq!(regions.dropped_by(&both).unwrap(), "3 operations on stock");
+}
+
+#[test]
+fn a_wrong_former_name_is_refused() {
+    let fields = json!({ "a": "max", "b": "max", "left": "bounded-counter", "o": "ordered" });
+    for (formerly, wanted) in [
+        (json!(["a"]), "formerly: is not a table"),
+        (json!({ "old": ["a"] }), "formerly.old: is not a field"),
+        (json!({ "a": "old" }), "is not an array of field names"),
+        (json!({ "a": ["a b"] }), "is not an array of field names"),
+        (json!({ "a": ["a"] }), "has the present name"),
+        (json!({ "a": ["b"] }), "has b, which is also a field"),
+        (json!({ "left": ["old"] }), "is a bounded-counter"),
+        (json!({ "o": ["old"] }), "only change its statements"),
+    ] {
+        let error =
+            renamed(1, fields.clone(), formerly).and_then(|new| new.check_new()).unwrap_err();
+        assert!(error.to_string().contains(wanted), "{error}");
+    }
+}
+
+#[test]
+fn insertions_know_their_ids_and_a_read_takes_a_range() {
+    let mut regions = Regions::new(json!({ "l": "list" }));
+    let insert = |value: u32| json!({ "field": "l", "do": "insert", "value": value });
+    let mut ids = Vec::new();
+    for operations in [json!([insert(0)]), json!([insert(1), insert(2)]), json!([insert(3)])] {
+        regions.send("eu", operations);
+        let sent = regions.by_stamp().last().unwrap();
+        ids.extend(Operations::from_json(sent.payload.as_bytes()).unwrap().inserted(sent.identity));
+    }
+    let all = Vec::from_iter((0..).zip(ids).map(|(value, id)| json!({ "id": id, "value": value })));
+    let ranges = [
+        ("..", 0..4),
+        ("1..3", 1..3),
+        ("-1..", 3..4),
+        ("..-3", 0..1),
+        ("2..99", 2..4),
+        ("3..1", 0..0),
+        ("-99..1", 0..1),
+    ];
+    for (text, range) in ranges {
+        let mut selection = Selection::default();
+        selection.add(&regions.definition, "l", &[text.to_owned()]).unwrap();
+        let selected = regions.state().select(&regions.definition, &selection);
+        assert_eq!(selected["l"].rounded(), json!(all[range]), "{text}");
+        assert!(selection.add(&regions.definition, "l", &["0..0".to_owned()]).is_err());
+    }
+    let error = Selection::default().add(&regions.definition, "l", &["3".to_owned()]).unwrap_err();
+    assert!(error.contains("name a range"), "{error}");
+}
+
+#[test]
+fn a_clear_that_has_seen_two_retried_writes_ends_both() {
+    for (kind, verb, nothing) in [
+        ("max", "offer", json!(null)),
+        ("lww-register", "set", json!(null)),
+        ("mv-register", "set", json!([])),
+    ] {
+        let mut regions = Regions::new(json!({ "f": kind }));
+        for (first, value) in [("eu", 5), ("asia", 3)] {
+            let write = json!([{ "field": "f", "do": verb, "value": value }]);
+            regions.send(first, write.clone());
+            regions.identity -= 1;
+            regions.send("us", write);
+        }
+        regions.send("us", json!([{ "field": "f", "do": "clear" }]));
+        assert_eq!(regions.value("f"), nothing, "{kind}");
+    }
 }

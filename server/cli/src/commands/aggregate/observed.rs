@@ -71,8 +71,8 @@ impl Observed {
         }
     }
 
-    /// Returns the token of what the session has seen of a stream.
-    pub fn token(&self, stream: &str, session: &Session) -> Result<Bytes> {
+    /// Returns the token of what the session has seen of a stream. An index needs a list that the session has read.
+    pub fn token(&self, stream: &str, session: &Session, has_index: bool) -> Result<Bytes> {
         match self.reads.iter().find(|read| read.stream == stream) {
             Some(Read { events: None, .. }) => bail!(
                 "nothing was written: others changed {} before the session's last write to it; run `aggregate get` with \
@@ -84,6 +84,12 @@ impl Observed {
                 ensure!(
                     session.token() != Session::new().token(),
                     "nothing was written: the session has seen nothing; run `aggregate get` with it first"
+                );
+                ensure!(
+                    !has_index,
+                    "nothing was written: the session has not read the aggregate of {}; run `aggregate get` with it \
+                     first, or name elements by their ids",
+                    crate::commands::print::clean(stream)
                 );
                 Ok(session.token())
             }

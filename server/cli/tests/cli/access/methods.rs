@@ -76,6 +76,7 @@ fn forbidden(channel: &Channel, ticket: &[u8]) -> Vec<Asked> {
         Aggregates.get GetAggregateRequest { stream: "wages-1" };
         Aggregates.watch GetAggregateRequest { stream: "wages-1" };
         Aggregates.query QueryRequest { category: "wages" };
+        Aggregates.changes ChangesRequest { category: "wages" };
         Classes.declare DeclareHomeRequest { category: "wages", home: "eu" };
         Classes.hand_over HandOverRequest { what: hand_over_request::What::Stream("wages-1".into()), to: "us" };
         Classes.end EndHomeRequest { category: "wages" };

@@ -17,6 +17,10 @@ fn one_region_does_what_users_expect() {
         a_deleted_aggregate_is_gone,
         unfit_requests_are_refused,
         an_operation_can_expect_a_revision,
+        an_insertion_returns_its_id,
+        a_strict_definition_refuses_bad_events,
+        a_renamed_field_serves_old_programs,
+        the_feed_waits_for_a_change,
     ];
     run_all(&Side::new(&regions[0], http), cases);
 }
@@ -29,6 +33,8 @@ fn a_session_edits_the_list_that_it_has_read(eu: &Side) {
     let dir = tempfile::tempdir().unwrap();
     let session = dir.path().join("session").display().to_string();
     let edit = |edit| ["do", "shop-1", edit, "--observed", "--session", &session];
+    eu.run(&format!("read --stream shop-1 --session {session}"));
+    assert!(eu.commands.refused(&edit("l delete at 0")).contains("has not read the aggregate"));
     eu.commands.done(&["get", "shop-1", "--session", &session]);
     eu.commands.done(&edit(r#"l insert "rice" at 0"#));
     eu.operate("shop-1", &[r#"l insert "jam" at 0"#]);
@@ -92,6 +98,84 @@ fn an_operation_can_expect_a_revision(eu: &Side) {
     assert_eq!(eu.get("month-1", 1)["value"]["n"], 7);
 }
 
+fn an_insertion_returns_its_id(eu: &Side) {
+    eu.define(&definition("text", 1, json!({ "l": "list" })));
+    let printed = eu.commands.done(&["do", "text-1", r#"l insert "a""#, r#"l insert "d""#]);
+    let ids = Vec::from_iter(printed.split_once(", inserted ").unwrap().1.split_whitespace());
+    let insert = |value, after| json!({ "operations": [{ "field": "l", "do": "insert", "value": value, "after": after }] });
+    let keyed = eu.post("b", "text-1", insert("b", ids[0]))["inserted"][0].take();
+    assert_eq!(eu.post("b", "text-1", insert("b", ids[0]))["inserted"][0], keyed);
+    let plain =
+        eu.http.post("aggregates/text-1", &insert("c", keyed.as_str().unwrap()).to_string());
+    let ids = [json!(ids[0]), keyed, plain.json(200)["inserted"][0].take(), json!(ids[1])];
+    let all = Vec::from_iter(
+        ids.iter().zip(["a", "b", "c", "d"]).map(|(id, value)| json!({ "id": id, "value": value })),
+    );
+    let range = |range| {
+        eu.http.get(&format!("aggregates/text-1?select=l%5B{range}%5D")).json(200)["value"]["l"]
+            .take()
+    };
+    assert_eq!([range(".."), range("-2..")], [json!(all), json!(all[2..])]);
+}
+
+fn a_strict_definition_refuses_bad_events(eu: &Side) {
+    let on = json!({ "Sold": ["total += $.amount"] });
+    let mut strict = with_statements("strict", 1, json!({ "total": "pn-counter" }), on);
+    strict["bad_events"] = "refuse".into();
+    eu.define(&strict);
+    let append = |data: Value| {
+        eu.http.post(
+            "streams/strict-1",
+            &json!({ "events": [{ "type": "Sold", "data": data }] }).to_string(),
+        )
+    };
+    append(json!({ "sum": 4 })).refuses(400, "there is no $.amount in the payload");
+    append(json!({ "amount": 5 })).json(200);
+    eu.operate("strict-1", &["total += 1"]);
+    eu.run("append strict-2 Sold --meta recovered-from=us/1:7");
+    let shown = eu.get("strict-1", 1);
+    assert_eq!([&shown["value"]["total"], &shown["events"]], [6, 2]);
+}
+
+fn a_renamed_field_serves_old_programs(eu: &Side) {
+    eu.define(&definition("moved", 1, json!({ "old": "list", "n": "pn-counter" })));
+    let count = json!({ "operations": [{ "field": "n", "do": "increment", "by": 2 }] });
+    eu.post("count", "moved-1", count.clone());
+    eu.operate("moved-1", &[r#"old insert "a""#]);
+    let mut next = definition("moved", 2, json!({ "l": "list", "sum": "pn-counter" }));
+    eu.http.post("definitions", &next.to_string()).refuses(409, "would drop 1 operation on n");
+    next["formerly"] = json!({ "l": ["old"], "sum": ["n"] });
+    eu.define(&next);
+    assert_eq!(eu.post("count", "moved-1", count)["repeated"], true);
+    eu.operate("moved-1", &[r#"old insert "b" at 0"#, "n += 1"]);
+    let value = eu.get("moved-1", 2)["value"].take();
+    assert_eq!(
+        json!([value["sum"], value["l"][0]["value"], value["l"][1]["value"]]),
+        json!([3, "b", "a"])
+    );
+}
+
+fn the_feed_waits_for_a_change(eu: &Side) {
+    eu.define(&definition("fed", 1, json!({ "n": "pn-counter" })));
+    eu.operate("fed-1", &["n += 1"]);
+    let after = |of: &str, page: &Value| {
+        let cursor = page["cursor"].as_str().unwrap_or_default();
+        eu.http.get(&format!("categories/{of}/aggregates/changes?poll_ms=30000&cursor={cursor}"))
+    };
+    let first = eu.http.get("categories/fed/aggregates/changes").json(200);
+    assert_eq!(
+        [&first["reset"], &first["caught_up"], &first["aggregates"][0]["exists"]],
+        [true; 3]
+    );
+    let second = std::thread::scope(|threads| {
+        threads.spawn(|| eu.run("delete fed-1"));
+        after("fed", &first).json(200)
+    });
+    assert_eq!([&second["reset"], &second["aggregates"][0]["exists"]], [false; 2]);
+    after("other", &second).refuses(400, "belongs to the category fed");
+    after("fed", &json!({ "cursor": "0161" })).refuses(400, "cursor");
+}
+
 #[test]
 fn two_regions_do_what_users_expect() {
     let (_dir, mut regions, link) = two_linked_regions_down();
@@ -102,6 +186,7 @@ fn two_regions_do_what_users_expect() {
         a_retried_removal_leaves_later_additions,
         merged_definitions_keep_or_name_each_change,
         a_new_statement_takes_nothing_from_an_old_field,
+        a_second_version_waits_for_the_other_region,
     ];
     run_all(&Two { sides, link }, cases);
 }
@@ -194,4 +279,24 @@ fn a_new_statement_takes_nothing_from_an_old_field(two: &Two) {
         assert_eq!(side.get("sale-1", 2)["value"], json!({ "total": 45, "by": { "web": 5 } }));
         assert!(side.commands.done(&["query", "sale"]).contains("has bad events"));
     }
+}
+
+fn a_second_version_waits_for_the_other_region(two: &Two) {
+    let [eu, us] = &two.sides;
+    let with = |version, names: &[&str]| {
+        let fields = Value::from_iter(names.iter().map(|name| (*name, "pn-counter")));
+        definition("twice", version, fields)
+    };
+    eu.define(&with(1, &["a"]));
+    two.apart(|| {
+        us.define(&with(2, &["a", "of_us"]));
+        us.operate("twice-1", &["of_us += 4"]);
+        eu.define(&with(2, &["a", "b"]));
+        let third = with(3, &["a", "b", "c"]).to_string();
+        eu.http
+            .post("definitions", &third)
+            .refuses(503, "not all regions have confirmed version 2");
+    });
+    assert_eq!(eu.get("twice-1", 2)["value"], json!({ "a": 0, "b": 0, "of_us": 4 }));
+    eu.define(&with(3, &["a", "b", "c", "of_us"]));
 }

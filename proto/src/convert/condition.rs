@@ -4,39 +4,19 @@ use std::str::FromStr;
 
 use serde_json::value::RawValue;
 
-/// Comparison of a part of an aggregate with a value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
-pub enum Sign {
-    Equal,
-    NotEqual,
-    Less,
-    LessOrEqual,
-    Greater,
-    GreaterOrEqual,
-}
+use crate::v1::Condition;
+use crate::v1::condition::Comparison;
 
 /// A longer sign must come before a shorter one that it begins with.
-const SIGNS: [(&str, Sign); 7] = [
-    ("==", Sign::Equal),
-    ("!=", Sign::NotEqual),
-    ("<=", Sign::LessOrEqual),
-    (">=", Sign::GreaterOrEqual),
-    ("=", Sign::Equal),
-    ("<", Sign::Less),
-    (">", Sign::Greater),
+const SIGNS: [(&str, Comparison); 7] = [
+    ("==", Comparison::Equal),
+    ("!=", Comparison::NotEqual),
+    ("<=", Comparison::LessOrEqual),
+    (">=", Comparison::GreaterOrEqual),
+    ("=", Comparison::Equal),
+    ("<", Comparison::Less),
+    (">", Comparison::Greater),
 ];
-
-/// Condition on a part of an aggregate.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Condition {
-    /// Field, with its keys.
-    pub part: String,
-    /// Comparison.
-    pub sign: Sign,
-    /// Value, as JSON.
-    pub value: String,
-}
 
 impl FromStr for Condition {
     type Err = String;
@@ -65,7 +45,9 @@ impl FromStr for Condition {
             )
         })?;
         match serde_json::from_str::<&RawValue>(value) {
-            Ok(_) => Ok(Self { part, sign, value: value.to_owned() }),
+            Ok(_) => {
+                Ok(Self { field: part, comparison: sign.into(), value: value.to_owned().into() })
+            }
             Err(_) if value.is_empty() => Err("a value is needed at the end".to_owned()),
             Err(_) => Err(format!("{value} is not valid JSON; text needs quotes: \"{value}\"")),
         }
@@ -93,4 +75,46 @@ fn key_of(text: &str) -> Result<(String, &str), String> {
         (key.trim_end().to_owned(), rest)
     };
     Ok((key, rest.strip_prefix(']').ok_or("']' is needed after the key")?.trim_start()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_are_read() {
+        for (text, field, comparison, value) in [
+            ("lines > 100", "lines", Comparison::Greater, "100"),
+            ("lines>=-1", "lines", Comparison::GreaterOrEqual, "-1"),
+            (r#" tags == "a b" "#, "tags", Comparison::Equal, r#""a b""#),
+            ("up = true", "up", Comparison::Equal, "true"),
+            ("last != null", "last", Comparison::NotEqual, "null"),
+            ("n <= 5", "n", Comparison::LessOrEqual, "5"),
+            ("n < 5", "n", Comparison::Less, "5"),
+            ("sum.settled<5", "sum.settled", Comparison::Less, "5"),
+            ("points[ada] > 5", "points[ada]", Comparison::Greater, "5"),
+            (r#"points["a] > b"]>5"#, "points[a] > b]", Comparison::Greater, "5"),
+        ] {
+            let field = field.to_owned();
+            let (comparison, value) = (comparison.into(), value.into());
+            assert_eq!(text.parse(), Ok(Condition { field, comparison, value }), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_condition_names_what_is_needed() {
+        for (text, wanted) in [
+            ("", "begin with the name of a field"),
+            ("> 100", "begin with the name of a field"),
+            ("lines", "after lines, one of ==, !="),
+            ("lines is 5", "after lines, one of ==, !="),
+            ("points[ada > 5", "']' is needed after the key"),
+            ("lines >", "a value is needed at the end"),
+            ("tags == x", r#"text needs quotes: "x""#),
+            ("lines > 1 and 2", "1 and 2 is not valid JSON"),
+        ] {
+            let error = text.parse::<Condition>().unwrap_err();
+            assert!(error.contains(wanted), "{text}: {error}");
+        }
+    }
 }
