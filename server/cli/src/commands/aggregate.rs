@@ -1,15 +1,16 @@
 //! `anabranch aggregate`.
 
-mod condition;
 mod definition;
 pub mod losers;
 pub mod observed;
 mod operation;
 mod show;
+mod sync;
 
 use std::io::{self, Write};
 
 use anabranch_client::field::ExactAggregate;
+use anabranch_client::wire::Condition;
 use anabranch_client::{AggregateRef, Operation, ReadError};
 use anabranch_core::event::category;
 use anyhow::{Context, Result, anyhow};
@@ -19,7 +20,6 @@ use super::append;
 use super::connect::{Connect, explain};
 use super::read::written;
 use super::stop::Stop;
-use condition::Condition;
 use observed::Observed;
 
 /// Work with aggregates: the current state of each stream, computed from its events by the nodes
@@ -33,13 +33,14 @@ pub enum Command {
     Watch(Watch),
     Query(Query),
     Do(Do),
+    Sync(sync::Args),
 }
 
 /// Parts of an aggregate to show
 #[derive(Debug, clap::Args)]
 struct Parts {
-    /// Show only this field, key of a map, or path in a document, for example `title`, `points[ada]` or
-    /// `settings.theme`. Can be repeated
+    /// Show only this field, key of a map, range of a list, or path in a document, for example `title`, `points[ada]`,
+    /// `items[0..10]` or `settings.theme`. Can be repeated
     #[arg(long, value_name = "PART")]
     select: Vec<String>,
     /// Show only the N highest values of each map of counters, max or lww-register, and the N lowest of a
@@ -126,7 +127,7 @@ const OPERATIONS: &str = r#"Operations. Each is one argument, and values are JSO
   'tags add "x"'  'tags remove "x"'          sets
   'open enable'  'open disable'              flags
   'todo insert "milk" at 0'                  lists; without `at`, at the end
-  'todo insert "milk" after "ID"'            or `before`; `get --json` shows the ids
+  'todo insert "milk" after "ID"'            or `before`; an insertion prints its id
   'todo delete at 0'  'todo delete "ID"'
   'todo move at 3 to 0'  'todo move "ID" before "ID"'
   'todo update "tea" at 0'  'todo update done = true "ID"'
@@ -170,20 +171,19 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Watch(args) => watch(args).await,
         Command::Query(args) => query(args).await,
         Command::Do(args) => operate(args).await,
+        Command::Sync(args) => sync::run(args).await,
     }
 }
 
 async fn get(args: Get) -> Result<Exit> {
     let client = args.connect.client().await?;
     let aggregate = args.parts.of(client.aggregate(&args.stream));
-    let asked =
-        if args.is_final { aggregate.get_final_exact().await } else { aggregate.get_exact().await };
-    let shown = asked.map_err(why)?;
+    let (shown, exists) = aggregate.get_existing(args.is_final).await.map_err(why)?;
     print(&shown, args.json)?;
     let mut observed = Observed::of(args.connect.kept(), client.session())?;
     observed.read(&shown.rounded);
     observed.save()?;
-    if shown.rounded.events > 0 && !args.is_final && matches!(aggregate.exists().await, Ok(false)) {
+    if shown.rounded.events > 0 && !exists {
         eprintln!("the aggregate does not exist: all its events are deleted, expired or forgotten");
     }
     losers::warn(&client, category(&args.stream)).await;
@@ -215,10 +215,7 @@ async fn watch(args: Watch) -> Result<Exit> {
 async fn query(args: Query) -> Result<Exit> {
     let client = args.connect.client().await?;
     let mut observed = Observed::of(args.connect.kept(), client.session())?;
-    let mut query = client.query(args.category);
-    for Condition { field, comparison, value } in args.conditions {
-        query = query.where_exact(field, comparison, &value);
-    }
+    let mut query = client.query(args.category).with_conditions(args.conditions);
     for part in args.parts.select {
         query = query.select(part);
     }
@@ -253,14 +250,18 @@ const PAGE_MAX: usize = 1000;
 
 async fn operate(args: Do) -> Result<Exit> {
     let client = args.connect.client().await?;
+    let has_index = args.operations.iter().any(Operation::has_index);
     let mut operate = client.aggregate(&args.stream).operate(args.operations).expect(args.expect.0);
     let observed = Observed::of(args.connect.kept(), client.session())?;
     if args.observed {
-        operate = operate.observed(observed.token(&args.stream, client.session())?);
+        operate = operate.observed(observed.token(&args.stream, client.session(), has_index)?);
     }
-    let outcome = operate.own_rights_only(args.own_rights).await;
+    let (outcome, inserted) = match operate.own_rights_only(args.own_rights).with_ids().await {
+        Ok((appended, inserted)) => (Ok(appended), inserted),
+        Err(error) => (Err(error), Vec::new()),
+    };
     observed.wrote(&args.stream, &outcome);
-    append::tell(&args.stream, outcome, args.json)
+    append::tell_inserted(&args.stream, outcome, &inserted, args.json)
 }
 
 /// Returns false once the reader of the output has closed the pipe.

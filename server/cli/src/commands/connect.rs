@@ -82,11 +82,23 @@ impl Connect {
     /// Returns a client of the region, even if no node answers yet. For callers that report this
     /// themselves and keep trying.
     pub async fn patient_client(&self) -> Result<Client> {
+        self.roaming_client(&[]).await
+    }
+
+    /// Does the same as [`patient_client`](Self::patient_client). The client moves to other regions while its own one
+    /// fails. Each of `fallbacks` has the addresses of one region, separated by commas.
+    pub async fn roaming_client(&self, fallbacks: &[String]) -> Result<Client> {
         self.check()?;
         if self.endpoint.len() > 1 {
             self.check_region().await?;
         }
-        self.build(Client::builder().region(HOME, self.endpoint.clone()).session(self.kept.open()?))
+        let mut builder = Client::builder().region(HOME, self.endpoint.clone());
+        for (nth, addresses) in (1..).zip(fallbacks) {
+            addresses.split(',').try_for_each(|at| check(at, self.tls.can_verify(at)))?;
+            builder =
+                builder.fallback_region(format!("fallback region {nth}"), addresses.split(','));
+        }
+        self.build(builder.session(self.kept.open()?))
     }
 
     /// Returns true if `--endpoint` names other nodes than the environment does.

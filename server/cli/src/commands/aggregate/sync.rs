@@ -1,0 +1,101 @@
+//! `anabranch aggregate sync`.
+
+mod database;
+mod table;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anabranch_client::{AggregateProjection, ProjectionError};
+use anyhow::{Result, anyhow};
+use tokio::time::sleep;
+
+use super::why;
+use crate::commands::Exit;
+use crate::commands::connect::Connect;
+use crate::commands::print::clean;
+use crate::commands::stop::Stop;
+use database::{Database, may_pass};
+use table::{Failure, Name, Table};
+
+/// Pause before the next connection to the database.
+const RECONNECT_AFTER: Duration = Duration::from_secs(1);
+
+/// Keep a PostgreSQL table equal to the aggregates of a category, until Ctrl-C
+///
+/// The command creates the table, with the columns stream, version and value (jsonb). After a crash, it continues where the
+/// table is. Several copies may run at once. docs/develop/sql.md has an example.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Category, for example `budget`
+    category: String,
+    /// Address of the database, such as postgres://user:password@host/shop
+    #[arg(long, env = "DATABASE_URL", hide_env_values = true, value_name = "URL")]
+    database: String,
+    /// Certificate of the CA that signed the database's certificate (PEM file). The default is the system's root
+    /// certificates
+    #[arg(long, env = "PGSSLROOTCERT", value_name = "FILE")]
+    database_ca: Option<PathBuf>,
+    /// Name of the table. The default is the name of the category
+    #[arg(long, value_name = "NAME")]
+    table: Option<String>,
+    /// Addresses of the nodes of another region, separated by commas. They are used while the own region is down. Can be
+    /// repeated
+    #[arg(long, value_name = "URL")]
+    fallback_region: Vec<String>,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+pub async fn run(args: Args) -> Result<Exit> {
+    let name = Name::new(args.table.as_deref().unwrap_or(&args.category))?;
+    let database = Database::new(&args.database, args.database_ca.as_deref())?;
+    let client = args.connect.roaming_client(&args.fallback_region).await?;
+    let mut stop = Stop::listen()?;
+    let projection = client.aggregate_projection(name.of_cursor(), &args.category);
+    let syncing = async {
+        // A wrong category or permission must leave no table behind.
+        match client.changes(&args.category).limit(1).page().await {
+            Err(error) if !error.retryable() => return Err(why(error)),
+            _ => {}
+        }
+        let first = database.connect().await.map_err(database::explain)?;
+        println!(
+            "{}",
+            clean(&format!("copying the aggregates of {} to the table {name}", args.category))
+        );
+        keep_up(&projection, &database, &name, first).await
+    };
+    tokio::select! {
+        biased;
+        () = stop.asked() => Ok(Exit::Done),
+        failed = syncing => failed,
+    }
+}
+
+/// Runs the projection, with a new connection after each failure of the database that may pass.
+async fn keep_up(
+    projection: &AggregateProjection,
+    database: &Database,
+    name: &Name,
+    first: tokio_postgres::Client,
+) -> Result<Exit> {
+    let mut connected = Ok(first);
+    loop {
+        let ended = match connected {
+            Ok(connection) => Table::new(connection, name.clone()).fill(projection).await,
+            Err(error) => Err(Failure::Database(error)),
+        };
+        match ended {
+            Ok(()) => return Ok(Exit::Done),
+            Err(Failure::Database(error)) if may_pass(&error) => {
+                eprintln!("{}; trying again", clean(&format!("{:#}", database::explain(error))));
+            }
+            Err(Failure::Database(error)) => return Err(database::explain(error)),
+            Err(Failure::Projection(ProjectionError::Read(error))) => return Err(why(error)),
+            Err(other) => return Err(anyhow!(other)),
+        }
+        sleep(RECONNECT_AFTER).await;
+        connected = database.connect().await;
+    }
+}
