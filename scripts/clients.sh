@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
 # (jepsen/clients/cases/README.md). Also runs the code of the manual, in all three languages. The nodes use the ports 21100 to
-# 21191 and 26100 to 26399, and free ones from 10000 to 15999.
+# 21208 and 26100 to 26399, and free ones from 10000 to 15999.
 #
 # Needs Python 3.11 with pip, Node.js with npm, and target/checked/anabranch or the path of another binary in $ANABRANCH,
 # and the Rust examples (`cargo build --workspace --examples`). If PostgreSQL is not in
@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 ANABRANCH=$(realpath "${ANABRANCH:-target/checked/anabranch}")
-export ANABRANCH ANABRANCH_EXAMPLES=$PWD/target/debug/examples
+export ANABRANCH ANABRANCH_CHECKOUT=$PWD ANABRANCH_EXAMPLES=$PWD/target/debug/examples
 manual=$PWD/scripts/manual.py
 guides=$PWD/docs/develop
 work=$(mktemp -d)
@@ -106,8 +106,13 @@ wait $typescript || failed=1
 wait $rust || failed=1
 tail -n +1 rust.log python.log typescript.log
 
+python3 -u jepsen/clients/cases/tables.py 21200 python/venv/bin/python typescript >tables.log 2>&1 &
+tables=$!
+
 # Each of these runs nine nodes, so they take turns.
 "$manual" python python/venv/bin/python || failed=1
 "$manual" ts typescript "${tsc[@]}" || failed=1
 "$manual" rust "$ANABRANCH_EXAMPLES" || failed=1
+wait $tables || failed=1
+cat tables.log
 exit $failed

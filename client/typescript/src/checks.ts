@@ -122,6 +122,7 @@ const top = is("a whole number from 0 to 1000", (n) => Number.isInteger(n) && Nu
 const parts = { select: texts, top };
 export const aggregateParts = shape(parts);
 export const aggregateOptions = shape({ ...parts, final: flag });
+export const changesOptions = shape({ cursor: bytes, limit: count, waitMs: count });
 export const defineOptions = shape({ force: flag });
 const conflicts = { stream: text, category: text, order: selection.order, openOnly: flag };
 export const conflictOptions = selecting(shape(conflicts));
@@ -141,6 +142,9 @@ export const projectionOptions = selecting(shape(
   { connect: callable, reset: callable, apply: callable, category: text, types: texts, order: selection.order, upcast: flag },
   ["connect", "reset", "apply"],
 ));
+export const aggregateProjectionOptions = shape(
+  { connect: callable, reset: callable, apply: callable, category: text }, ["connect", "reset", "apply", "category"],
+);
 const domain = is("a host name", (value) => typeof value === "string" && /^[A-Za-z0-9.-]+$/.test(value));
 const maxAgeMs = is("a number of milliseconds from 1", (value) => Number.isFinite(value) && Number(value) >= 1);
 export const cookieOptions = shape({ maxAgeMs, domain });

@@ -21,9 +21,10 @@ import { Session } from "./session.js";
 import type { StateCache } from "./states.js";
 import type { Timer } from "./timers.js";
 import type {
-  AggregateParts, Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, CursorReadOptions, Decide,
-  Delivery, Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GivenUp, GiveUpOptions, GroupOptions,
-  NewEvent, ReadOptions, ResidencyRule, RetentionRule, RetryKey, Selection, Transaction, UpdateOptions,
+  AggregateParts, Appended, AppendOptions, Batch, ChangePage, ChangesOptions, ClientOptions, Comparison, ConsumeOptions,
+  CursorReadOptions, Decide, Delivery, Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GivenUp,
+  GiveUpOptions, GroupOptions, NewEvent, ReadOptions, ResidencyRule, RetentionRule, RetryKey, Selection, Transaction,
+  UpdateOptions,
 } from "./types.js";
 import { update } from "./update.js";
 
@@ -371,6 +372,29 @@ export class Client {
     } while (request.after);
   }
 
+  /**
+   * Returns the aggregates of a category that have changed since a cursor. It neither waits for the session, nor adds to it.
+   * If no region holds the cursor's events, it throws `Unavailable` with `missing` events: wait, or begin again.
+   */
+  async changes(category: string, options: ChangesOptions = {}): Promise<ChangePage> {
+    check.text("category", category);
+    check.changesOptions("options", options);
+    const { timeoutMs, attemptTimeoutMs } = this.calls;
+    const waitMs = options.waitMs ?? 0;
+    const calls = this.calls.with({
+      session: new Session(), timeoutMs: timeoutMs + waitMs, attemptTimeoutMs: attemptTimeoutMs + waitMs,
+    });
+    const { aggregates, cursor, reset, caughtUp } = (await calls.ask(Aggregates.Changes, { category, ...options })).answer;
+    return { aggregates: aggregates.map((each) => toAggregate(each, Buffer.alloc(0))), cursor, reset, caughtUp };
+  }
+
+  /** Returns true if a copy at a cursor of `changes` has all events of this client's session. */
+  async changesIncludeSession(category: string, cursor: Uint8Array): Promise<boolean> {
+    check.text("category", category);
+    check.bytes("cursor", cursor);
+    return (await this.calls.ask(Aggregates.Changes, { category, cursor, limit: 1 })).answer.includesSession;
+  }
+
   /** Deletes the events of a stream that the region holds, by appending a marker. */
   delete(stream: string, options?: AppendOptions): Promise<Appended> {
     return this.append([{ stream, type: "$stream-deleted" }], options);
@@ -520,7 +544,8 @@ export class Client {
     this.calls.session.add(answer.sessionToken, tokens);
     const revisions = Object.fromEntries(answer.revisions.map((each) => [each.stream, each.lastRevision]));
     const { position, regions, repeated } = answer;
-    return { revisions, position, regions, repeated, ...regionOf(attempts) };
+    const inserted = answer.inserted.length > 0 ? { inserted: answer.inserted } : {};
+    return { revisions, position, regions, repeated, ...regionOf(attempts), ...inserted };
   }
 }
 

@@ -294,6 +294,8 @@ export interface Appended {
   repeated: boolean;
   /** The client's name for the region that answered, if it has one. */
   region?: string;
+  /** Ids of the list elements that its operations have inserted, if there are any. */
+  inserted?: string[];
 }
 
 /** Append with its producer and sequence, for `Client.retry`. It is valid in this process only. */
@@ -322,7 +324,7 @@ export interface Aggregate {
 
 /** Parts of an aggregate to return. */
 export interface AggregateParts {
-  /** Fields, or keys of maps, such as `["title", "points[ada]"]`. The default is all fields. */
+  /** Fields, keys of maps, or ranges of lists, such as `["title", "points[ada]", "items[0..10]"]`. The default is all fields. */
   select?: string[];
   /** Makes each whole map of counters, max, min or lww-register an array of this many best `{ key, value }`. */
   top?: number;
@@ -332,4 +334,26 @@ export interface AggregateParts {
 export interface ExactAggregate extends Aggregate {
   /** The value, with each number as a string that has every digit. */
   readonly exact: Record<string, unknown>;
+}
+
+/** Options of `Client.changes`. */
+export interface ChangesOptions {
+  /** Cursor of the last page that the copy has. Without it, the pages begin with all aggregates. */
+  cursor?: Uint8Array;
+  /** Number of aggregates that each shard adds to a page, at most 1000. The default is 100. */
+  limit?: number;
+  /** Longest wait for a change, at most 30,000. The default is 0. */
+  waitMs?: number;
+}
+
+/** Aggregates that may have changed since a cursor. Apply them to your copy, and save the cursor in the same step. */
+export interface ChangePage {
+  /** Remove those that do not exist, and store the others. */
+  aggregates: ExactAggregate[];
+  /** Place after them, in every region. */
+  cursor: Uint8Array;
+  /** True if the copy must be emptied first. */
+  reset: boolean;
+  /** False if more changes wait. */
+  caughtUp: boolean;
 }

@@ -9,13 +9,13 @@ from ._errors import (
     RegionsShort, RetryAfter, TimerRefused, Unavailable, Unknown, Withheld, WriteLost,
 )
 from ._event_types import event_type
-from ._projection import Projection
+from ._projection import AggregateProjection, Projection
 from ._query import Condition, EventQuery, QueryItem
 from ._states import StateCache
 from ._timers import cancel_timer, schedule
 from ._types import (
-    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order, Placeholder,
-    RetryKey, Standing, Tls, event,
+    Aggregate, Appended, Batch, ChangePage, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order,
+    Placeholder, RetryKey, Standing, Tls, event,
 )
 from .v1.classes_pb2 import HomedCategory
 from .v1.residency_pb2 import ResidencyRule
@@ -25,11 +25,12 @@ from .v1.timers_pb2 import Timer
 from .v1.transactions_pb2 import Transaction
 
 __all__ = [
-    "Aggregate", "AnabranchError", "Appended", "AsyncClasses", "AsyncClient", "AsyncConflicts", "Batch", "Behind",
-    "Classes", "Client", "Comparison", "Condition", "ConditionFailed", "Conflict", "Conflicts", "Delivery", "Dot",
-    "Erasure", "Event", "EventQuery", "EventRun", "Expected", "Forgotten", "FoundConflict", "GivenUp", "GroupRefused",
-    "HomedCategory", "Invalid", "Login", "LostEvents", "NewEvent", "NoDefinition", "Order", "Park", "Placeholder",
-    "Policy", "Projection", "QueryItem", "Refused", "RegionsShort", "ResidencyRule", "RetentionRule", "RetryAfter",
-    "RetryKey", "Standing", "StateCache", "Timer", "TimerRefused", "Tls", "Transaction", "Unavailable", "Unknown",
-    "Withheld", "WriteLost", "cancel_timer", "event", "event_type", "schedule",
+    "Aggregate", "AggregateProjection", "AnabranchError", "Appended", "AsyncClasses", "AsyncClient", "AsyncConflicts",
+    "Batch", "Behind", "ChangePage", "Classes", "Client", "Comparison", "Condition", "ConditionFailed", "Conflict",
+    "Conflicts", "Delivery", "Dot", "Erasure", "Event", "EventQuery", "EventRun", "Expected", "Forgotten",
+    "FoundConflict", "GivenUp", "GroupRefused", "HomedCategory", "Invalid", "Login", "LostEvents", "NewEvent",
+    "NoDefinition", "Order", "Park", "Placeholder", "Policy", "Projection", "QueryItem", "Refused", "RegionsShort",
+    "ResidencyRule", "RetentionRule", "RetryAfter", "RetryKey", "Standing", "StateCache", "Timer", "TimerRefused",
+    "Tls", "Transaction", "Unavailable", "Unknown", "Withheld", "WriteLost", "cancel_timer", "event", "event_type",
+    "schedule",
 ]

@@ -77,6 +77,7 @@ class AsyncClient:
     prepare = awaited(Client.prepare)
     operate = awaited(Client.operate)
     aggregate = awaited(Client.aggregate)
+    changes = awaited(Client.changes)
     delete = awaited(Client.delete)
     tombstone = awaited(Client.tombstone)
     truncate = awaited(Client.truncate)

@@ -27,7 +27,8 @@ from ._query import TAG_PREFIX, Condition, EventQuery, texts, wire_condition, wi
 from ._session import Session
 from ._states import StateCache
 from ._types import (
-    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order, RetryKey, Tls,
+    Aggregate, Appended, Batch, ChangePage, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order,
+    RetryKey, Tls,
 )
 from ._update import Update, listed
 from ._waits import blocking, finish, nested
@@ -480,7 +481,7 @@ class Client:
     ) -> Aggregate:
         """Returns the aggregate of a stream. With `final`, it includes only the final part of the global order.
 
-        `select` names the fields or keys to return, such as `["title", "points[ada]"]`. With `top`, each whole map
+        `select` names the parts to return, such as `["title", "points[ada]", "items[0..10]"]`. With `top`, each whole map
         of counters, max, min or lww-register is a list of that many best entries.
         """
         request = aggregates_pb2.GetAggregateRequest(stream=stream, final=final, select=texts("select", select), top=top)
@@ -522,6 +523,19 @@ class Client:
             if not page.next:
                 return
             request.after = page.next
+
+    @blocking
+    async def changes(self, category: str, cursor: bytes = b"", *, limit: int = 100, wait: float = 0) -> ChangePage:
+        """Returns the aggregates of a category that have changed since a cursor. Without one, it begins with all.
+
+        It waits up to `wait` for a change. It neither waits for the session, nor adds to it. If no region holds the
+        cursor's events, it raises `Unavailable` with the reason `not_caught_up`: wait, or begin again.
+        """
+        request = aggregates_pb2.ChangesRequest(category=category, cursor=cursor, limit=limit, wait_ms=int(wait * 1000))
+        calls = self._calls
+        calls = replace(calls, session=Session(), timeout=calls.timeout + wait, attempt_timeout=calls.attempt_timeout + wait)
+        page, _ = await calls.ask(lambda node: node.aggregates.Changes, request)
+        return ChangePage([_aggregate(each, b"") for each in page.aggregates], page.cursor, page.reset, page.caught_up)
 
     @blocking
     async def delete(self, /, stream: str, **options: Any) -> Appended:
@@ -667,7 +681,8 @@ class Client:
         attempts.answered()
         self._calls.session.add(answer.session_token, tokens)
         revisions = {each.stream: each.last_revision for each in answer.revisions}
-        return Appended(revisions, answer.position, answer.regions, answer.repeated, attempts.region.name)
+        region = attempts.region.name
+        return Appended(revisions, answer.position, answer.regions, answer.repeated, region, tuple(answer.inserted))
 
 
 def _reading(request: events_pb2.ReadRequest, attempts: Attempts, payloads_required: bool | None) -> Method:

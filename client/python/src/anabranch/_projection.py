@@ -8,16 +8,19 @@ import inspect
 import re
 import threading
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from ._asyncio import AsyncClient
 from ._client import _OMITTED, Client, _selection
 from ._dots import Dot
-from ._errors import Behind
+from ._errors import Behind, Unavailable
 from ._query import texts
-from ._types import Event, Order
+from ._types import Aggregate, Event, Order
+from ._waits import finish
+from .v1.aggregates_pb2 import ChangesRequest
 
 _TABLE = "CREATE TABLE IF NOT EXISTS anabranch_cursors (name TEXT PRIMARY KEY, cursor TEXT NOT NULL)"
 # Most events in one look at those that wait.
@@ -26,20 +29,19 @@ _WAITING_MAX = 1000
 _SAVE_IDLE = 10
 # Pause of a copy that another one has overtaken.
 _STAND_BY = 1
+# Longest wait for a changed aggregate, and most aggregates in one transaction.
+_POLL = 1
+_PAGE = 1000
+
+T = TypeVar("T")
 
 
-class Projection:
-    """Keeps tables up to date. Each event changes them exactly once.
-
-    `connect` opens a new connection of `sqlite3` or `psycopg`. `reset(db)` makes the tables exist and be empty, at the
-    first start and in a rebuild. `apply(db, event)` changes them by one event. Both get a cursor of the database, within
-    a transaction that they must not end. The other options are those of `Client.follow`.
-    """
+class _Tables(ABC, Generic[T]):
+    """Tables with their cursor. `T` is what `apply` gets."""
 
     def __init__(
-        self, client: Client | AsyncClient, name: str, *, connect: Callable[[], Any], reset: Callable[[Any], object],
-        apply: Callable[[Any, Event], object], category: str = _OMITTED, types: Sequence[str] = (),
-        order: Order = "regional", upcast: bool = False,
+        self, client: Client | AsyncClient, name: str, connect: Callable[[], Any], reset: Callable[[Any], object],
+        apply: Callable[[Any, T], object],
     ) -> None:
         # The name and the cursors stand in statements, because each driver marks parameters in its own way.
         if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9_.-]{1,100}", name):
@@ -49,10 +51,6 @@ class Projection:
                 raise TypeError(f"{role} must be a function, not {function!r}")
         if hasattr(connect, "commit"):
             raise TypeError("connect must be a function that opens a connection, not a connection")
-        types = texts("types", types)
-        self._request = _selection(_OMITTED, category, types, order)
-        self._request.upcast = upcast
-        self._selection: dict[str, Any] = {"category": category, "types": types, "order": order, "upcast": upcast}
         self._client = client._blocking if isinstance(client, AsyncClient) else client
         self._name = name
         self._connect = connect
@@ -61,7 +59,7 @@ class Projection:
         self._is_prepared = False
 
     def run(self, stop: threading.Event | None = None) -> None:
-        """Applies events until `stop` is set. Raises the errors of `apply`, the database and `Client.follow`."""
+        """Applies changes until `stop` is set. Raises the errors of `apply`, the database and the store."""
         stop = stop or threading.Event()
         with closing(self._open()) as connection:
             while not stop.is_set():
@@ -69,41 +67,29 @@ class Projection:
                 stop.wait(_STAND_BY)
 
     def rebuild(self) -> None:
-        """Empties the tables. A projection that runs then applies all events again."""
+        """Empties the tables. A projection that runs then fills them again."""
         with closing(self._open()) as connection:
             self._prepare(connection, "DO UPDATE SET cursor = ''")
 
-    def wait(self, token: bytes, timeout: float = 10) -> None:
-        """Returns once the tables have all events of a session token. The projection may run in another process.
+    @abstractmethod
+    def _follow(self, connection: Any, stop: threading.Event) -> None:
+        """Applies changes until another copy or a rebuild moves the cursor."""
 
-        It also waits for other events that the region holds already. Raises `Behind` after `timeout`.
-        """
+    def _wait(self, token: bytes, timeout: float, has_token: Callable[[Client, str], bool]) -> None:
+        """Calls `has_token` with a client of the session and the saved cursor, until it returns true."""
         if not isinstance(token, bytes):
             raise TypeError(f"token must be the bytes of `session_token()`, not {type(token).__name__}")
-        if self._selection["order"] == "global":
-            raise ValueError("only a projection in regional order can be awaited")
         if not token:
             return
         client = self._client.with_session(token)
         deadline = time.monotonic() + timeout
         pause = 0.002
-        wanted: set[Dot | None] | None = None
         with closing(self._open()) as connection:
-            while True:
-                waiting = self._waiting(client, self._saved(connection))
-                if len(waiting) < _WAITING_MAX:
-                    wanted = waiting if wanted is None else wanted & waiting
-                    if not wanted:
-                        return
+            while not has_token(client, self._saved(connection)):
                 if time.monotonic() >= deadline:
                     raise Behind(f"projection {self._name} has not caught up with the session in {timeout} s")
                 time.sleep(pause)
                 pause = min(pause * 2, 0.2)
-
-    def _waiting(self, client: Client, saved: str) -> set[Dot | None]:
-        request = type(self._request)(max_events=_WAITING_MAX, cursor=_decoded(saved))
-        request.MergeFrom(self._request)
-        return {each.dot for each in client._read(request, False)}
 
     def _open(self) -> Any:
         connection = self._connect()
@@ -130,8 +116,71 @@ class Projection:
             if db.rowcount == 1:
                 _check_done(self._reset(db))
 
+    def _commit(self, connection: Any, old: str, new: str, changes: Sequence[T], reset: bool = False) -> bool:
+        """Returns false, and changes nothing, if the cursor is not at `old`."""
+        with _transaction(connection) as db:
+            db.execute(f"UPDATE anabranch_cursors SET cursor = '{new}' WHERE name = '{self._name}' AND cursor = '{old}'")
+            if db.rowcount != 1:
+                return False
+            if reset:
+                _check_done(self._reset(db))
+            for each in changes:
+                _check_done(self._apply(db, each))
+        return True
+
+    def _saved(self, connection: Any) -> str:
+        row = _query(connection, f"SELECT cursor FROM anabranch_cursors WHERE name = '{self._name}'")
+        if row is None:
+            self._is_prepared = False
+            raise LookupError(f"anabranch_cursors has lost the row of {self._name}; start the projection again")
+        saved = row["cursor"] if isinstance(row, dict) else row[0]
+        # A database with the encoding SQL_ASCII gives bytes.
+        return saved.decode() if isinstance(saved, bytes) else saved
+
+
+class Projection(_Tables[Event]):
+    """Keeps tables up to date. Each event changes them exactly once.
+
+    `connect` opens a new connection of `sqlite3` or `psycopg`. `reset(db)` makes the tables exist and be empty, at the
+    first start and in a rebuild. `apply(db, event)` changes them by one event. Both get a cursor of the database, within
+    a transaction that they must not end. The other options are those of `Client.follow`.
+    """
+
+    def __init__(
+        self, client: Client | AsyncClient, name: str, *, connect: Callable[[], Any], reset: Callable[[Any], object],
+        apply: Callable[[Any, Event], object], category: str = _OMITTED, types: Sequence[str] = (),
+        order: Order = "regional", upcast: bool = False,
+    ) -> None:
+        super().__init__(client, name, connect, reset, apply)
+        types = texts("types", types)
+        self._request = _selection(_OMITTED, category, types, order)
+        self._request.upcast = upcast
+        self._selection: dict[str, Any] = {"category": category, "types": types, "order": order, "upcast": upcast}
+
+    def wait(self, token: bytes, timeout: float = 10) -> None:
+        """Returns once the tables have all events of a session token. The projection may run in another process.
+
+        It also waits for other events that the region holds already. Raises `Behind` after `timeout`.
+        """
+        if self._selection["order"] == "global":
+            raise ValueError("only a projection in regional order can be awaited")
+        wanted: set[Dot | None] | None = None
+
+        def has_token(client: Client, saved: str) -> bool:
+            nonlocal wanted
+            waiting = self._waiting(client, saved)
+            if len(waiting) < _WAITING_MAX:
+                wanted = waiting if wanted is None else wanted & waiting
+            return wanted == set()
+
+        self._wait(token, timeout, has_token)
+
+    def _waiting(self, client: Client, saved: str) -> set[Dot | None]:
+        request = type(self._request)(max_events=_WAITING_MAX, cursor=_decoded(saved))
+        request.MergeFrom(self._request)
+        return {each.dot for each in client._read(request, False)}
+
     def _follow(self, connection: Any, stop: threading.Event) -> None:
-        """Applies events until another copy or a rebuild moves the cursor."""
         saved = self._saved(connection)
         saved_at = time.monotonic()
         # A session of its own keeps lost events from outlasting a rebuild. With health, batches also come in an outage.
@@ -149,24 +198,54 @@ class Projection:
                 if stop.is_set():
                     return
 
-    def _commit(self, connection: Any, old: str, new: str, events: list[Event]) -> bool:
-        """Returns false, and changes nothing, if the cursor is not at `old`."""
-        with _transaction(connection) as db:
-            db.execute(f"UPDATE anabranch_cursors SET cursor = '{new}' WHERE name = '{self._name}' AND cursor = '{old}'")
-            if db.rowcount != 1:
-                return False
-            for each in events:
-                _check_done(self._apply(db, each))
-        return True
 
-    def _saved(self, connection: Any) -> str:
-        row = _query(connection, f"SELECT cursor FROM anabranch_cursors WHERE name = '{self._name}'")
-        if row is None:
-            self._is_prepared = False
-            raise LookupError(f"anabranch_cursors has lost the row of {self._name}; start the projection again")
-        saved = row["cursor"] if isinstance(row, dict) else row[0]
-        # A database with the encoding SQL_ASCII gives bytes.
-        return saved.decode() if isinstance(saved, bytes) else saved
+class AggregateProjection(_Tables[Aggregate]):
+    """Keeps tables equal to the aggregates of a category.
+
+    The options are those of `Projection`, but `apply(db, aggregate)` gets each aggregate that may have changed. It must
+    replace the aggregate's rows, or remove them unless it `exists`. `reset` also runs when the tables have events that the
+    store lacks, as after the failure of a region.
+    """
+
+    def __init__(
+        self, client: Client | AsyncClient, name: str, *, category: str, connect: Callable[[], Any],
+        reset: Callable[[Any], object], apply: Callable[[Any, Aggregate], object],
+    ) -> None:
+        super().__init__(client, name, connect, reset, apply)
+        if not isinstance(category, str):
+            raise TypeError(f"category must be a text, not {category!r}")
+        self._category = category
+
+    def wait(self, token: bytes, timeout: float = 10) -> None:
+        """Returns once the tables have all events of a session token. Raises `Behind` after `timeout`."""
+
+        def has_token(client: Client, saved: str) -> bool:
+            request = ChangesRequest(category=self._category, cursor=_decoded(saved), limit=1)
+            page, _ = finish(client._calls.ask(lambda node: node.aggregates.Changes, request))
+            return bool(page.includes_session)
+
+        self._wait(token, timeout, has_token)
+
+    def _follow(self, connection: Any, stop: threading.Event) -> None:
+        saved = self._saved(connection)
+        saved_at = time.monotonic()
+        after = _decoded(saved) or b""
+        while not stop.is_set():
+            try:
+                page = self._client.changes(self._category, after, limit=_PAGE, wait=_POLL)
+            except Unavailable as error:
+                if error.reason != "not_caught_up":
+                    return
+                after = b""
+                continue
+            after = page.cursor
+            cursor = base64.b64encode(after).decode()
+            if page.aggregates or page.reset or (cursor != saved and time.monotonic() - saved_at >= _SAVE_IDLE):
+                if not self._commit(connection, saved, cursor, page.aggregates, page.reset and bool(saved)):
+                    return
+                saved, saved_at = cursor, time.monotonic()
+            elif self._saved(connection) != saved:
+                return
 
 
 def _decoded(saved: str) -> bytes | None:

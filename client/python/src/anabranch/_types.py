@@ -203,6 +203,7 @@ class Appended:
     regions: int  # number of regions that are known to hold the events
     repeated: bool  # true if an earlier attempt wrote the events
     region: str = ""  # the client's name for the region that answered
+    inserted: tuple[str, ...] = field(default=(), repr=False)  # ids of the list elements that its operations have inserted
 
 
 @dataclass(frozen=True)
@@ -240,3 +241,13 @@ class Aggregate:
     def exact(self) -> dict[str, Any]:
         """The value, with a `Decimal` in place of each float."""
         return dict(json.loads(self._text or json.dumps(self.value), parse_float=Decimal))
+
+
+@dataclass(frozen=True)
+class ChangePage:
+    """Aggregates that may have changed since a cursor. Apply them to your copy, and save the cursor in the same step."""
+
+    aggregates: list[Aggregate]  # remove those that do not exist, and store the others
+    cursor: bytes  # place after them, in every region
+    reset: bool  # true if the copy must be emptied first
+    caught_up: bool  # false if more changes wait
