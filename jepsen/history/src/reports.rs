@@ -9,6 +9,7 @@ use crate::checks::access::Met;
 use crate::checks::backups::Inspection;
 use crate::checks::conditions::Decisions;
 use crate::checks::deletion::Stored;
+use crate::checks::feeds::Followed;
 use crate::checks::kafka::Told;
 use crate::checks::kurrentdb::Sessions;
 use crate::checks::purging::Readings;
@@ -50,6 +51,8 @@ pub struct Reports {
     pub sightings: Sightings,
     /// Experiences of the clients with timers.
     pub alarms: Alarms,
+    /// Experiences of the clients of budgets and feeds.
+    pub followed: Followed,
     /// Reads of single nodes, and from old cursors.
     pub readings: Readings,
 }

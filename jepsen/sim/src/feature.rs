@@ -54,12 +54,14 @@ pub enum Feature {
     Backups,
     /// Clients schedule and cancel events, while their home moves.
     Timers,
+    /// Clients copy aggregates from their feeds, and extend a definition while they append and retry.
+    Feeds,
 }
 
 use Feature::*;
 
 /// Each feature with its name, and the chance that a seed draws it.
-const ALL: [(Feature, &str, f64); 21] = [
+const ALL: [(Feature, &str, f64); 22] = [
     (Access, "access", 0.4),
     (Encryption, "encryption", 0.25),
     (Deletion, "deletion", 0.35),
@@ -81,6 +83,7 @@ const ALL: [(Feature, &str, f64); 21] = [
     (KurrentDb, "kurrentdb", 0.3),
     (Backups, "backups", 0.3),
     (Timers, "timers", 0.35),
+    (Feeds, "feeds", 0.3),
 ];
 
 /// Features that switch another one on.

@@ -26,6 +26,8 @@ pub const MOST: u64 = 3;
 pub const BRIEF: &str = "brief";
 /// Age of these events.
 pub const AGE_MS: u64 = 3_000;
+/// Category with aggregates, whose streams expire once they have been idle for [`AGE_MS`].
+pub const IDLE: &str = "visit";
 /// Category whose streams are truncated by clients.
 pub const TRUNCATED: &str = "cut";
 /// Category that Kafka's clients read. Its streams are truncated too.
@@ -93,7 +95,7 @@ fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored]) -> BTreeSet<&'a Dot> {
         });
         match category(&one.event.stream) {
             FEW => newer.count() as u64 >= MOST,
-            BRIEF => one.stamp.unix_ms() + AGE_MS <= now_ms,
+            BRIEF | IDLE => one.stamp.unix_ms() + AGE_MS <= now_ms,
             other => [TRUNCATED, ORDERS].contains(&other),
         }
     };

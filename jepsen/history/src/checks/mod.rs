@@ -19,6 +19,7 @@ pub mod deletion;
 pub mod durable;
 pub mod exactly_once;
 pub mod expected_revision;
+pub mod feeds;
 pub mod fencing;
 pub mod global_order;
 pub mod groups;
@@ -110,6 +111,7 @@ pub fn with_reports(evidence: &Evidence, reports: &Reports) -> Vec<Verdict> {
         shards::check(&reports.lived),
         kurrentdb::check(&case, reports.log(), &reports.sessions),
         timers::check(&evidence.expectations, reports.log(), &reports.alarms),
+        feeds::check(&evidence.expectations, reports.log(), &reports.followed),
         backups::check(&reports.backups),
     ];
     let general = ALL.iter().map(|check| check(&case));

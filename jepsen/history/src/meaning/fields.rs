@@ -96,7 +96,8 @@ fn check_plain<'a>(
         };
         let kept: Vec<_> =
             living.clone().filter(|one| one.verb == adds && !is_taken(one)).collect();
-        let counting = if adds == takes { whole_or_tied(&rest, kept) } else { whole(&rest, &kept) };
+        let counting =
+            if adds == takes { whole_or_tied(&rest, kept, &clears) } else { whole(&rest, &kept) };
         let mut members: Vec<&Json> = counting.into_iter().map(value).collect();
         members.sort_by_key(|member| rank(member));
         members.dedup();
@@ -109,7 +110,7 @@ fn check_plain<'a>(
         };
         let kept =
             rest.iter().copied().filter(|one| !is_cleared(one) && !is_replaced(one)).collect();
-        let values = whole_or_tied(rest, kept).into_iter().map(value);
+        let values = whole_or_tied(rest, kept, &clears).into_iter().map(value);
         Json::from(values.max_by(|one, other| order(one, other)).cloned())
     };
     let best = |order| best_of(&rest, order);
@@ -145,12 +146,15 @@ fn whole<'o, 'a>(all: &All<'o, 'a>, kept: &All<'o, 'a>) -> Vec<&'o Operation<'a>
     kept.iter().copied().filter(is_whole).collect()
 }
 
-/// Does the same for writes that replace each other. If retries in opposite orders leave none, all kept ones count.
+/// Does the same for writes that replace each other. If retries in opposite orders leave none, the kept ones count,
+/// unless a clear has seen one of their copies.
 fn whole_or_tied<'o, 'a>(
     all: &All<'o, 'a>,
-    kept: Vec<&'o Operation<'a>>,
+    mut kept: Vec<&'o Operation<'a>>,
+    clears: &All<'o, 'a>,
 ) -> Vec<&'o Operation<'a>> {
     let whole = whole(all, &kept);
+    kept.retain(|one| !clears.iter().any(|clear| clear.held_request(one)));
     if whole.is_empty() && kept.len() > 1 { kept } else { whole }
 }
 

@@ -3,6 +3,7 @@
 mod backups;
 mod conditions;
 mod drill;
+mod feeds;
 mod fork;
 mod guarded;
 mod hosts;

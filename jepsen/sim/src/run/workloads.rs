@@ -10,7 +10,9 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::watch;
 
 use super::hosts::{Shared, Stage};
-use super::{backups, conditions, guarded, kafka, kurrentdb, purging, residency, sharded, timers};
+use super::{
+    backups, conditions, feeds, guarded, kafka, kurrentdb, purging, residency, sharded, timers,
+};
 use crate::cluster::Cluster;
 use crate::feature::{Feature, Features};
 use crate::nemesis::Plan;
@@ -66,7 +68,7 @@ impl Workload {
     }
 }
 
-static ALL: [Workload; 14] = [
+static ALL: [Workload; 15] = [
     Workload {
         clients: Some(guarded::clients),
         has_rested: |reports, _| reports.met.busy.is_empty(),
@@ -122,6 +124,14 @@ static ALL: [Workload; 14] = [
         clients: Some(timers::clients),
         has_rested: |reports, _| reports.alarms.busy.is_empty(),
         ..Workload::of(Feature::Timers, &[timer::PREFIX, checks::timers::ALARMS])
+    },
+    Workload {
+        clients: Some(feeds::clients),
+        has_rested: |reports, _| reports.followed.busy.is_empty(),
+        ..Workload::of(
+            Feature::Feeds,
+            &["$definition", checks::feeds::BUDGET, checks::deletion::IDLE],
+        )
     },
     Workload { clients: Some(backups::clients), ..Workload::of(Feature::Backups, &[]) },
     Workload {
