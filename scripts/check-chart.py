@@ -20,6 +20,7 @@ OTHERS = [
 PAGE = (Path(__file__).parents[1] / "docs/deploy/kubernetes.md").read_text()
 EXAMPLES = [yaml.safe_load(block.split("```")[0]) for block in PAGE.split("```yaml")[1:]]
 WEBHOOKS = yaml.safe_load((Path(__file__).parents[1] / "docs/develop/webhooks.md").read_text().split("```yaml")[1].split("```")[0])
+TABLES = yaml.safe_load((Path(__file__).parents[1] / "docs/develop/sql.md").read_text().split("```yaml")[1].split("```")[0])
 HOOK = {"url": "http://shop/hook?a=$(B)", "secret": "hook"}
 # Values that must render, with the number of objects that come out.
 GOOD = {
@@ -46,6 +47,7 @@ GOOD = {
     "restore": ({"firstNode": 4, "restore": {"from": "/b", "as": "installation", "until": "2026-03-10"}}, 10),
     "a webhook, as in the manual": (WEBHOOKS, 11),
     "webhooks without TLS": ({"access": False, "webhooks": {"a": HOOK, "b": HOOK | {"replicas": 0, "maxReplicas": 2}}}, 11),
+    "a table, as in the manual": (TABLES, 9),
     "recovery": ({"restore": {"as": "region", "survivor": 3}}, 9),
     "node ports": (
         {
@@ -100,6 +102,7 @@ BAD = [
     ({"commonLabels": {"app.kubernetes.io/name": "mine"}}, "app.kubernetes.io/name"),
     ({"webhooks": {"a": {"url": "http://shop"}}}, "secret"),
     ({"webhooks": {"a": HOOK | {"replicas": 3, "maxReplicas": 2}}}, "webhooks.a.maxReplicas"),
+    ({"tables": {"a-b": {"secret": "db"}}}, "tables.a-b needs a category"),
     ({"probes": {"ready": {}}}, "ready"),
     ({"patches": [{"kind": "Statefulset", "patch": {}}]}, "kind"),
     ({"patches": [{"kind": "Service", "name": "us", "patch": {}}]}, "there is no Service us"),
@@ -124,6 +127,8 @@ def main(folder: str, binary: str) -> None:
     print("a company's values and patches reach their objects")
     check_webhook(folder, binary)
     print("a webhook's pod has valid arguments, and no key of the region")
+    check_table(folder, binary)
+    print("a table's pod has valid arguments")
     check_tenants(folder, binary)
     print("two installations share no object, address or CA")
 
@@ -196,6 +201,17 @@ def check_webhook(folder: str, binary: str) -> None:
     # The command gets as far as the first file, which only the pod has.
     ended = subprocess.run([binary, *container["args"]], env=env, capture_output=True, text=True)
     assert "read /webhook/signing-secret" in ended.stderr, ended.stderr
+
+
+def check_table(folder: str, binary: str) -> None:
+    values = {"tables": {"all-budgets": {"secret": "db", "category": "budget", "databaseCa": True}}}
+    (deployment,) = (item for item in render(folder, values) if item["kind"] == "Deployment")
+    (container,) = deployment["spec"]["template"]["spec"]["containers"]
+    assert "--table=all_budgets" in container["args"] and container["args"][-1] == "budget", container["args"]
+    env = {each["name"]: each.get("value", "postgres://shop@db/shop") for each in container["env"]}
+    # The command gets as far as the first file, which only the pod has.
+    ended = subprocess.run([binary, *container["args"]], env=env, capture_output=True, text=True)
+    assert "read /table/database-ca.crt" in ended.stderr, ended.stderr
 
 
 def check_tenants(folder: str, binary: str) -> None:

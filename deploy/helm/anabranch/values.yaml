@@ -106,6 +106,16 @@ verify:
 #     resources: {}
 webhooks: {}
 
+# PostgreSQL tables that are kept equal to the aggregates of a category (docs/develop/sql.md), by name. A '-' in the name is '_' in SQL.
+#   budget:
+#     # Secret with url. With access control, it also has tls.crt and tls.key of a user who may read the category.
+#     secret: budget-database
+#     category: budget   # Default: the name.
+#     databaseCa: false  # True if the secret has the database's CA as database-ca.crt.
+#     replicas: 1
+#     resources: {}
+tables: {}
+
 restore:
   # What was lost: region or installation. While it is set, no node runs, and a job fills the volume of `firstNode`.
   as: ""

@@ -1,6 +1,6 @@
 {{- /* All objects of the release, each with its `patches`. */ -}}
 {{- $objects := list }}
-{{- range $file := list "account" "config" "services" "external" "nodes" "restore" "verify" "webhooks" "monitoring" }}
+{{- range $file := list "account" "config" "services" "external" "nodes" "restore" "verify" "webhooks" "tables" "monitoring" }}
   {{- range regexSplit "(?m)^---$" (include (print $.Template.BasePath "/_" $file ".yaml") $) -1 }}
     {{- $object := fromYaml . }}
     {{- with $object.Error }}{{ fail (printf "the values give invalid YAML in _%s.yaml: %s" $file .) }}{{ end }}
