@@ -112,6 +112,8 @@ enum Case {
     Queries,
     /// Memory and time to start, by aggregates
     Aggregates,
+    /// CPU and delay of a change in the feed of aggregates, by aggregates
+    Feed,
     /// Memory and time to start, by keys of subjects
     Keys,
     /// Bucket, disk, cold reads, backups and a new node with tiered storage, by events
@@ -145,6 +147,7 @@ impl Case {
             Self::Map => ("keys", &[1_000, 100_000]),
             Self::Queries => ("queries", &[60]),
             Self::Aggregates => ("aggregates", &[1_000_000, 5_000_000]),
+            Self::Feed => ("aggregates", &[10_000, 1_000_000]),
             Self::Keys => ("keys", &[4_000_000, 40_000_000]),
             Self::Archive => ("events", &[200_000, 2_000_000]),
             Self::Timers => ("timers", &[10_000, 1_000_000]),
@@ -167,6 +170,7 @@ impl Case {
             Self::Map => aggregates::map(args, launch, size).await,
             Self::Queries => aggregates::queries(args, launch, size).await,
             Self::Aggregates => aggregates::many(args, launch, size).await,
+            Self::Feed => aggregates::feed(args, launch, size).await,
             Self::Keys => keys::measure(args, launch, size).await,
             Self::Archive => archive::measure(args, launch, size).await,
             Self::Timers => timers::measure(args, launch, size).await,

@@ -87,6 +87,13 @@ pub async fn list(args: &GrowthArgs, launch: Launch, count: u64) -> anyhow::Resu
     }
     let found = list.get().await?.field("l")?.as_array().map_or(0, Vec::len);
     ensure!(found as u64 == count, "the list has {found} elements instead of {count}");
+    let range = async |nth: u64| {
+        let first = nth * STRIDE % (count - 10);
+        let found = list.clone().select(format!("l[{first}..{}]", first + 10)).get().await?;
+        ensure!(found.field("l")?.as_array().map(Vec::len) == Some(10), "the range is short");
+        Ok(())
+    };
+    all.push(cpu(&store, "a read of ten elements", range).await?);
     Ok(all)
 }
 
@@ -171,6 +178,45 @@ pub async fn many(args: &GrowthArgs, launch: Launch, count: u64) -> anyhow::Resu
     store.rest().await?;
     all.push(("peak of memory after a start, MiB".into(), store.peak()? / MIB));
     Ok(all)
+}
+
+/// Reads all aggregates from the feed. Then changes one at a time, and waits until the feed reports it.
+pub async fn feed(args: &GrowthArgs, launch: Launch, count: u64) -> anyhow::Result<Figures> {
+    let on = json!({ "Moved": ["on_hand += $.by"] });
+    let store = defined(args, launch, json!({ "on_hand": "pn-counter" }), on).await?;
+    let moved = event("Moved").payload(r#"{"by":3}"#);
+    let stream = |nth: u64| format!("c-{nth}");
+    store.fill(0..count, &moved, stream).await?;
+    folded(&store, &stream(count - 1)).await?;
+    store.rest().await?;
+    let feed = store.client.changes("c").limit(1_000);
+    let began = Instant::now();
+    let mut page = feed.clone().page().await?;
+    let mut copied = page.changes.len();
+    while !page.caught_up {
+        page = feed.clone().after(page.cursor).page().await?;
+        copied += page.changes.len();
+    }
+    ensure!(copied as u64 == count, "the feed has {copied} aggregates instead of {count}");
+    let each_us = began.elapsed().as_secs_f64() * 1e6 / count as f64;
+    let mut waited = Duration::ZERO;
+    let change = async |nth: u64| {
+        let changed = stream(nth * STRIDE % count);
+        let began = Instant::now();
+        store.client.append(&changed, moved.clone()).await?;
+        page = feed.clone().after(page.cursor.clone()).wait(Duration::from_secs(5)).page().await?;
+        waited += began.elapsed();
+        ensure!(
+            page.changes.iter().map(|one| &one.stream).eq([&changed]),
+            "{changed} is not the change"
+        );
+        Ok(())
+    };
+    Ok(vec![
+        ("first copy, µs an aggregate".into(), each_us),
+        cpu(&store, "a change and its page", change).await?,
+        ("from the append to its page, µs".into(), waited.as_secs_f64() * 1e6 / CALLS as f64),
+    ])
 }
 
 /// Waits until the node serves the aggregate of a stream with one event.
