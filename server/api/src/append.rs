@@ -1,5 +1,6 @@
 //! Append: from the wire to the gateway, and its answer back.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::traces::TraceParent;
@@ -67,11 +68,14 @@ impl Api {
             self.ready_condition(condition).await.map_err(|status| wire::read_failed(&status))?;
         }
         let insertions = Insertions::of(&append.submission.request);
+        let account = (!insertions.is_empty()).then(|| Arc::clone(&call.pass.account));
         let mut appended = wire::appended(self.gateway.append(call, append).await?);
-        if !insertions.is_empty()
+        if let Some(account) = account
             && let Some(Ok(first)) = appended.first.clone().map(Dot::try_from)
         {
-            appended.inserted = insertions.ids(&first);
+            // Parsed payloads are large, so only a few are in memory at once.
+            appended.inserted =
+                Box::pin(account.append_work(move |_| insertions.ids(&first))).await;
         }
         Ok(v1::AppendResponse { shards: self.gateway.shards().count().into(), ..appended })
     }
