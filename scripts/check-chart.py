@@ -128,7 +128,7 @@ def main(folder: str, binary: str) -> None:
     check_webhook(folder, binary)
     print("a webhook's pod has valid arguments, and no key of the region")
     check_table(folder, binary)
-    print("a table's pod has valid arguments")
+    print("a table's pod has valid arguments, and not the nodes' service account")
     check_tenants(folder, binary)
     print("two installations share no object, address or CA")
 
@@ -204,9 +204,12 @@ def check_webhook(folder: str, binary: str) -> None:
 
 
 def check_table(folder: str, binary: str) -> None:
-    values = {"tables": {"all-budgets": {"secret": "db", "category": "budget", "databaseCa": True}}}
+    values: dict = {"tables": {"all-budgets": {"secret": "db", "category": "budget", "databaseCa": True}}}
+    values |= {"serviceAccount": {"create": True, "mountToken": True}}
     (deployment,) = (item for item in render(folder, values) if item["kind"] == "Deployment")
-    (container,) = deployment["spec"]["template"]["spec"]["containers"]
+    pod = deployment["spec"]["template"]["spec"]
+    assert "serviceAccountName" not in pod and not pod["automountServiceAccountToken"]
+    (container,) = pod["containers"]
     assert "--table=all_budgets" in container["args"] and container["args"][-1] == "budget", container["args"]
     env = {each["name"]: each.get("value", "postgres://shop@db/shop") for each in container["env"]}
     # The command gets as far as the first file, which only the pod has.

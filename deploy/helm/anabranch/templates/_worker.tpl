@@ -23,7 +23,9 @@ spec:
       annotations: {{ toJson . }}
       {{- end }}
     spec:
-      {{- omit (include "anabranch.pod" $root | fromYaml) "initContainers" | toYaml | nindent 6 }}
+      {{- /* The nodes' service account may reach the archive and the backups. */}}
+      {{- omit (include "anabranch.pod" $root | fromYaml) "initContainers" "affinity" "serviceAccountName" "automountServiceAccountToken" | toYaml | nindent 6 }}
+      automountServiceAccountToken: false
       containers:
         - name: anabranch
           {{- include "anabranch.container" $root | nindent 10 }}
