@@ -227,6 +227,12 @@ class Drill:
         self.database.ask("eu", "DROP TABLE budget")
         store.spend("eu", "ada", 3)
         self.equal("is filled again after the table was dropped", "eu")
+        self.database.ask("eu", "DROP TABLE budget; CREATE TABLE budget (stream text PRIMARY KEY, version bigint, value jsonb)")
+        store.spend("eu", "ada", 4)
+        self.equal("is filled again after the table was replaced", "eu")
+        assert self.database.ask("eu", "CREATE VIEW top AS SELECT stream FROM budget; TRUNCATE budget")
+        self.equal("is filled again after TRUNCATE", "eu")
+        assert self.database.ask("eu", "SELECT count(*) > 1 FROM top") == "t\n"
         store.must("eu", "retention", "set", "--category=budget", "--max-idle=1s")
         eventually("all budgets expire", lambda: not store.rows("eu"), pause=1)
         self.equal("loses the expired budgets", "eu")
@@ -235,6 +241,7 @@ class Drill:
         self.store.must("eu", "aggregate", "define", "-", input='{"category":"order","version":1,"fields":{"r":"lww-register"}}')
         for stream, value in {"order-1": '"\\u0000"', "order-o'neil\\": "0.12345678901234567890123", "order-3": '"ü\\"}"'}.items():
             self.store.must("eu", "aggregate", "do", stream, f"r = {value}")
+        assert "belongs to the category budget; choose another table" in self.refusal("order", "--table=budget")
         self.sync("eu", "order")
         wanted = "order-1|\norder-3|ü\"}\norder-o'neil\\|0.12345678901234567890123\n"
         select = 'SELECT stream, value->>\'r\' FROM "order" ORDER BY 1'

@@ -243,7 +243,7 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> anyhow::Error {
 
 /// Refuses an endpoint that cannot be the address of a node.
 fn check(endpoint: &str, has_authority: bool) -> Result<(), WrongUsage> {
-    let wrong = |problem: &str| Err(WrongUsage(format!("--endpoint {endpoint:?} {problem}")));
+    let wrong = |problem: &str| Err(WrongUsage(format!("the endpoint {endpoint:?} {problem}")));
     let has_port = |rest: &str| {
         let port = rest.trim_end_matches('/').rsplit_once(':');
         port.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())

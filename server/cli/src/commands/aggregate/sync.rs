@@ -6,8 +6,8 @@ mod table;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anabranch_client::{AggregateProjection, ProjectionError};
-use anyhow::{Result, anyhow};
+use anabranch_client::{AggregateProjection, ProjectionError, ReadError};
+use anyhow::{Result, anyhow, bail};
 use tokio::time::sleep;
 
 use super::why;
@@ -36,7 +36,7 @@ pub struct Args {
     /// certificates
     #[arg(long, env = "PGSSLROOTCERT", value_name = "FILE")]
     database_ca: Option<PathBuf>,
-    /// Name of the table. The default is the name of the category
+    /// Name of the table, of small letters, digits and '_'. The default is the name of the category
     #[arg(long, value_name = "NAME")]
     table: Option<String>,
     /// Addresses of the nodes of another region, separated by commas. They are used while the own region is down. Can be
@@ -92,10 +92,22 @@ async fn keep_up(
                 eprintln!("{}; trying again", clean(&format!("{:#}", database::explain(error))));
             }
             Err(Failure::Database(error)) => return Err(database::explain(error)),
+            Err(replaced @ Failure::Replaced) => eprintln!("{replaced}; filling it again"),
+            Err(Failure::Projection(ProjectionError::Read(ReadError::Invalid {
+                field,
+                problem,
+            }))) if field == "cursor" => {
+                bail!(
+                    "the cursor of the table {name} {problem}; choose another table with --table, or drop this one"
+                )
+            }
             Err(Failure::Projection(ProjectionError::Read(error))) => return Err(why(error)),
             Err(other) => return Err(anyhow!(other)),
         }
         sleep(RECONNECT_AFTER).await;
         connected = database.connect().await;
+        if connected.is_ok() {
+            eprintln!("connected to PostgreSQL again");
+        }
     }
 }

@@ -97,10 +97,12 @@ fn class(state: &SqlState) -> &str {
     state.code().get(..2).unwrap_or_default()
 }
 
-/// Returns the error with its cause, and with the remedy if that is a certificate.
+/// Returns the error with its cause, and with the remedy if that is a certificate or a constraint.
 pub(super) fn explain(error: Error) -> anyhow::Error {
     if let Some(refusal) = error.as_db_error() {
-        return anyhow!("PostgreSQL: {}", refusal.message());
+        let is_constraint = class(refusal.code()) == "23";
+        let remedy = if is_constraint { "; drop that constraint or index" } else { "" };
+        return anyhow!("PostgreSQL: {}{remedy}", refusal.message());
     }
     let cause = error.source().and_then(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref());
     match cause.and_then(|cause| cause.downcast_ref::<rustls::Error>()) {

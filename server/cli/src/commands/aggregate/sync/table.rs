@@ -1,9 +1,14 @@
 //! The table with one row for each aggregate.
+//!
+//! A cursor is true only of the rows that were written with it. So a second row of `anabranch_cursors` has the table's
+//! *fingerprint*: its OID, and whether it has rows. A table that was replaced or emptied no longer fits it.
 
 use std::fmt;
+use std::time::Duration;
 
 use anabranch_client::{AggregateModel, AggregateProjection, Change, ProjectionError, ReadError};
 use anabranch_core::json::Json;
+use tokio::time::Instant;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
@@ -13,6 +18,8 @@ use crate::commands::print::clean;
 
 /// Longest name that PostgreSQL keeps whole.
 const NAME_BYTES: usize = 63;
+/// Time between two looks at the fingerprint while nothing changes.
+const VERIFY_EVERY: Duration = Duration::from_secs(1);
 
 /// Name of a table, which means the same with and without quotes.
 #[derive(Clone)]
@@ -34,6 +41,16 @@ impl Name {
     pub(super) fn of_cursor(&self) -> String {
         format!("aggregates.{}", self.0)
     }
+
+    /// Returns the name of the row with its fingerprint, as a literal of SQL.
+    fn of_fingerprint(&self) -> String {
+        format!("'fingerprints.{}'", self.0)
+    }
+
+    /// Returns an expression for its present fingerprint.
+    fn fingerprint(&self) -> String {
+        format!("'{self}'::regclass::oid || ' ' || EXISTS (SELECT FROM {self})")
+    }
 }
 
 /// Writes the name in quotes, because it may be a word of SQL, such as `order`.
@@ -54,12 +71,16 @@ pub(super) enum Failure {
         "the table {0} exists, and this command has not created it; choose another one with --table"
     )]
     Foreign(String),
+    #[error("the table was replaced or emptied")]
+    Replaced,
 }
 
 /// One connection to the table.
 pub(super) struct Table {
     db: Client,
     name: Name,
+    /// Time of the next look at the fingerprint. There is none before the table is prepared.
+    verify_at: Option<Instant>,
 }
 
 /// An aggregate as the table holds it. The value is JSON.
@@ -71,20 +92,44 @@ struct Row<'a> {
 
 impl Table {
     pub(super) fn new(db: Client, name: Name) -> Self {
-        Self { db, name }
+        Self { db, name, verify_at: None }
     }
 
-    /// Runs the projection until it fails. A table that is missing gets all aggregates again.
+    /// Runs the projection until it fails. A table that is missing, replaced or emptied gets all aggregates again.
     pub(super) async fn fill(mut self, projection: &AggregateProjection) -> Result<(), Failure> {
-        if !self.exists(&self.name.to_string()).await? {
+        let mut is_whole = false;
+        if self.exists(&self.name.to_string()).await? {
+            let fits =
+                if self.exists("anabranch_cursors").await? { self.fits().await? } else { None };
+            is_whole = fits.ok_or_else(|| Failure::Foreign(self.name.to_string()))?;
+        }
+        if !is_whole {
             projection.rebuild(&mut self).await?;
         }
-        let cursor =
-            format!("SELECT name FROM anabranch_cursors WHERE name = '{}'", self.name.of_cursor());
-        if !self.exists("anabranch_cursors").await? || self.query(&cursor).await?.is_none() {
-            return Err(Failure::Foreign(self.name.to_string()));
-        }
+        self.verify_at = Some(Instant::now() + VERIFY_EVERY);
         projection.run(self).await
+    }
+
+    /// Compares the table with its saved fingerprint, if there is one. Within a transaction, this also keeps the table from
+    /// being dropped or truncated until the end.
+    async fn fits(&self) -> Result<Option<bool>, Error> {
+        let (present, row) = (self.name.fingerprint(), self.name.of_fingerprint());
+        let sql = format!("SELECT cursor = ({present}) FROM anabranch_cursors WHERE name = {row}");
+        self.db.query_typed(&sql, &[]).await?.first().map(|row| row.try_get(0)).transpose()
+    }
+
+    async fn verify(&mut self) -> Result<(), Failure> {
+        self.verify_at = Some(Instant::now() + VERIFY_EVERY);
+        if self.fits().await? == Some(true) { Ok(()) } else { Err(Failure::Replaced) }
+    }
+
+    async fn save_fingerprint(&self) -> Result<(), Failure> {
+        let (present, row) = (self.name.fingerprint(), self.name.of_fingerprint());
+        let sql = format!(
+            "INSERT INTO anabranch_cursors AS saved VALUES ({row}, {present})
+             ON CONFLICT (name) DO UPDATE SET cursor = excluded.cursor WHERE saved.cursor <> excluded.cursor"
+        );
+        Ok(self.db.batch_execute(&sql).await?)
     }
 
     async fn exists(&self, table: &str) -> Result<bool, Error> {
@@ -139,6 +184,9 @@ impl AggregateModel for Table {
     type Error = Failure;
 
     async fn query(&mut self, sql: &str) -> Result<Option<String>, Failure> {
+        if self.verify_at.is_some_and(|at| at <= Instant::now()) {
+            self.verify().await?;
+        }
         let rows = self.db.query_typed(sql, &[]).await?;
         Ok(rows.first().map(|row| row.try_get(0)).transpose()?)
     }
@@ -148,13 +196,19 @@ impl AggregateModel for Table {
         let name = &self.name;
         let columns = "stream text PRIMARY KEY, version bigint NOT NULL, value jsonb";
         self.db.batch_execute(&format!("CREATE TABLE IF NOT EXISTS {name} ({columns})")).await?;
-        if self.db.execute(&format!("DELETE FROM {name}"), &[]).await? > 0 {
+        // A table with other columns has taken the name, and must keep its rows.
+        self.db
+            .batch_execute(&format!("SELECT stream, version, value FROM {name} LIMIT 0"))
+            .await?;
+        let removed = self.db.execute(&format!("DELETE FROM {name}"), &[]).await?;
+        if removed > 0 && self.verify_at.is_some() {
             eprintln!("the table has events that the store lacks; replacing all rows");
         }
-        Ok(())
+        self.save_fingerprint().await
     }
 
     async fn apply(&mut self, changes: &[Change]) -> Result<(), Failure> {
+        self.verify().await?;
         let gone = changes.iter().filter(|change| change.aggregate.is_none());
         let gone = Vec::from_iter(gone.map(|change| &*change.stream));
         let delete = format!("DELETE FROM {} WHERE stream = ANY($1)", self.name);
@@ -169,7 +223,7 @@ impl AggregateModel for Table {
                 self.store_alone(row).await?;
             }
         }
-        Ok(())
+        self.save_fingerprint().await
     }
 
     fn interrupted(&mut self, error: &ReadError) {
