@@ -221,6 +221,7 @@ async function tour(regions, browser) {
   await page.locator(".place.silent").waitFor({ state: "detached", timeout: SOON });
   await picture("regions-relayed");
   regions.cut("asia", "us", true);
+  await heading("asia does not answer");
   await append(regions, "eu", "seat-12A", "Booked", { passenger: "Ada", price: 120 });
   await append(regions, "asia", "seat-12A", "Booked", { passenger: "Grace", price: 118 });
   await run("aggregate", "do", "stock-1", "on_hand += 5", "lowest_price offer 1234.00000000000000001", "--endpoint", regions.at("eu"));

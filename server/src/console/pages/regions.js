@@ -26,9 +26,16 @@ export function page({ draw }) {
   };
 }
 
-export function headline({ now, order, regions }) {
+export function headline({ now, order, parts, regions }) {
   const waiting = order.waits_for.filter(({ since }) => now - since > WAIT_TOLD_MS);
   const open = order.events - order.final;
+  const isRemoved = (name) => parts.some((one) => one.name === name && one.part === "sealed");
+  const silent = regions.filter(({ name, answers }) => !answers && !isRemoved(name));
+  if (!waiting.length && silent.length) {
+    return h("header", { class: "headline waits" },
+      h("h1", {}, list(silent.map(({ name }) => region(name))), silent.length === 1 ? " does not answer." : " do not answer."),
+      h("p", {}, "The regions that answer can still read and write."));
+  }
   if (!waiting.length) {
     const all = regions.length === 1 ? "The region is" : "All regions are";
     return h("header", { class: "headline" },
