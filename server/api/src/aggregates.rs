@@ -67,6 +67,7 @@ impl Service for Api {
             self.check_statements(&request, &definition).await?;
             self.check_agreed(&request, &definition).await?;
             self.check_nothing_dropped(&request, &definition).await?;
+            self.check_merge_kept(&request, &definition).await?;
         }
         in_each(self.shards_of_rules(), |shard| self.define_in(shard, &request, &definition)).await
     }

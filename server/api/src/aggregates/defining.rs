@@ -68,6 +68,34 @@ impl Api {
         ))))
     }
 
+    /// Refuses a higher version that undoes a merge. Its author has probably not seen the other region's declaration.
+    pub(super) async fn check_merge_kept(
+        &self,
+        request: &Request<v1::DefineRequest>,
+        next: &Definition,
+    ) -> Result<(), Status> {
+        let first = self.gateway.shards().first();
+        let (known, _) = self.known_definition(first, request.get_ref(), &next.category).await?;
+        let Some(known) = known.filter(|known| known.version < next.version) else { return Ok(()) };
+        let declarations = first.aggregates().declarations(&known).await.map_err(refused)?;
+        let merged_in = Vec::from_iter(declarations.iter().flat_map(|one| one.lacks_of(&known)));
+        let mut undone = next.lacks_of(&known);
+        undone.retain(|part| merged_in.contains(part));
+        if undone.is_empty() {
+            return Ok(());
+        }
+        let problem = format!(
+            "version {} of {} lacks what the merge of several regions has added to version {}: {}. Declare that too, or \
+             force the change",
+            next.version,
+            next.category,
+            known.version,
+            undone.join("; ")
+        );
+        let count = undone.len() as u64;
+        Err(convert::invalid_as(Code::FailedPrecondition, "definition", &problem, 0, count))
+    }
+
     /// Refuses the next version of a definition if stored operations or events would stop counting.
     pub(super) async fn check_nothing_dropped(
         &self,
@@ -152,7 +180,12 @@ impl Api {
         if let Some(known) = known {
             let is_merged_into = known.version == definition.version
                 && *known != *definition
-                && shard.aggregates().is_declared(definition).await.map_err(refused)?;
+                && shard
+                    .aggregates()
+                    .declarations(&known)
+                    .await
+                    .map_err(refused)?
+                    .contains(definition);
             if is_merged_into {
                 check_in_force(&known, definition)?;
             }

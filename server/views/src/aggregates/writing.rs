@@ -65,22 +65,25 @@ impl<V: View> Aggregates<V> {
         account.append_work(then).await
     }
 
-    /// Returns true if an event of this node declares this very definition. The one that applies may have further fields.
+    /// Returns the declarations that this node has for the version of `known`, which is their merge.
     ///
     /// # Errors
     /// [`AggregateError::Store`].
-    pub async fn is_declared(&self, definition: &Definition) -> Result<bool, AggregateError> {
-        let (view, definition) = (Arc::clone(&self.view), definition.clone());
+    pub async fn declarations(
+        &self,
+        known: &Definition,
+    ) -> Result<Vec<Definition>, AggregateError> {
+        let view = Arc::clone(&self.view);
+        let (stream, version) = (Definition::stream_of(&known.category), known.version);
         blocking(move || {
-            let stream = Definition::stream_of(&definition.category);
             let events = view.region(|region| revisions(region, &stream));
-            let mut is_found = false;
+            let mut all = Vec::new();
             each(view.store(), &stream, 0..events, |seen| {
                 let declared = Definition::read(&stream, &seen.event.kind, &seen.event.payload);
-                is_found = declared.is_ok_and(|declared| declared == definition);
-                !is_found
+                all.extend(declared.ok().filter(|declared| declared.version == version));
+                true
             })?;
-            Ok(is_found)
+            Ok(all)
         })
         .await
     }

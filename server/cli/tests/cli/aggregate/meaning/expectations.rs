@@ -298,5 +298,8 @@ fn a_second_version_waits_for_the_other_region(two: &Two) {
             .refuses(503, "not all regions have confirmed version 2");
     });
     assert_eq!(eu.get("twice-1", 2)["value"], json!({ "a": 0, "b": 0, "of_us": 4 }));
+    let unaware = text(&us.commands.define(&with(3, &["a", "of_us", "c"])).stderr);
+    assert!(unaware.contains(r#"has added to version 2: b = "pn-counter""#), "{unaware}");
     eu.define(&with(3, &["a", "b", "c", "of_us"]));
+    eu.define(&with(4, &["a", "c", "of_us"]));
 }
