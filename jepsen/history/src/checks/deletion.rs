@@ -54,8 +54,10 @@ pub struct Stored {
 pub fn check(case: &Case<'_>, logs: &BTreeMap<String, Vec<Stored>>) -> Verdict {
     let mut verdict =
         Verdict::new("deletion", "exactly the deleted events are gone, on every node");
+    // A stream is idle only if every region says so. A lost region says nothing.
+    let expires = case.evidence.expectations.lost.is_subset(&case.evidence.expectations.left);
     for (node, log) in logs {
-        let gone = gone(&mut verdict, log);
+        let gone = gone(&mut verdict, log, expires);
         check_node(&mut verdict, node, log, &gone);
         // Readers still see the changes of bounded counters, because these explain the rights.
         let stays =
@@ -85,7 +87,8 @@ pub fn check(case: &Case<'_>, logs: &BTreeMap<String, Vec<Stored>>) -> Verdict {
 }
 
 /// Returns the events that must be gone. Checks on the way that the rules had a reason for each, and left none over.
-fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored]) -> BTreeSet<&'a Dot> {
+/// Idle streams may be left unless the store `expires` them.
+fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored], expires: bool) -> BTreeSet<&'a Dot> {
     let mut gone = BTreeSet::new();
     let mut ruled = BTreeSet::new();
     let is_beyond = |one: &Stored, now_ms: u64| {
@@ -117,6 +120,7 @@ fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored]) -> BTreeSet<&'a Dot> {
             ruled.insert(scope.category().to_owned());
         }
     }
+    ruled.retain(|category| expires || category != IDLE);
     for one in log
         .iter()
         .filter(|one| !gone.contains(&one.dot) && ruled.contains(category(&one.event.stream)))
