@@ -94,7 +94,9 @@ impl Connect {
         }
         let mut builder = Client::builder().region(HOME, self.endpoint.clone());
         for (nth, addresses) in (1..).zip(fallbacks) {
-            addresses.split(',').try_for_each(|at| check(at, self.tls.can_verify(at)))?;
+            addresses
+                .split(',')
+                .try_for_each(|at| check("--fallback-region", at, self.tls.can_verify(at)))?;
             builder =
                 builder.fallback_region(format!("fallback region {nth}"), addresses.split(','));
         }
@@ -114,7 +116,7 @@ impl Connect {
 
     /// Returns a client of another region, with the same settings for TLS and a session of its own.
     pub fn other_client(&self, endpoint: &str) -> Result<Client> {
-        check(endpoint, self.tls.can_verify(endpoint))?;
+        check("the address", endpoint, self.tls.can_verify(endpoint))?;
         self.build(Client::builder().region(HOME, [endpoint]))
     }
 
@@ -135,7 +137,7 @@ impl Connect {
     /// Checks the form of the addresses, without connecting.
     pub fn check(&self) -> Result<()> {
         for endpoint in &self.endpoint {
-            check(endpoint, self.tls.can_verify(endpoint))?;
+            check("--endpoint", endpoint, self.tls.can_verify(endpoint))?;
         }
         Ok(())
     }
@@ -191,7 +193,7 @@ impl Connect {
 
     /// Connects to a node, for calls that may take `within`.
     pub async fn channel(&self, endpoint: &str, within: Duration) -> Result<Channel> {
-        check(endpoint, self.tls.can_verify(endpoint))?;
+        check("--endpoint", endpoint, self.tls.can_verify(endpoint))?;
         let (text, tls) = match endpoint.split_once("://") {
             Some(("https", _)) => (endpoint.to_owned(), Some(self.tls.config()?)),
             Some(_) => (endpoint.to_owned(), None),
@@ -242,8 +244,8 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> anyhow::Error {
 }
 
 /// Refuses an endpoint that cannot be the address of a node.
-fn check(endpoint: &str, has_authority: bool) -> Result<(), WrongUsage> {
-    let wrong = |problem: &str| Err(WrongUsage(format!("the endpoint {endpoint:?} {problem}")));
+fn check(flag: &str, endpoint: &str, has_authority: bool) -> Result<(), WrongUsage> {
+    let wrong = |problem: &str| Err(WrongUsage(format!("{flag} {endpoint:?} {problem}")));
     let has_port = |rest: &str| {
         let port = rest.trim_end_matches('/').rsplit_once(':');
         port.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
@@ -331,12 +333,12 @@ mod tests {
     fn a_wrong_address_is_refused() {
         for good in ["http://a:1", "a:1", "127.0.0.1:7101", "http://a", "[::1]:7101", "http://a:1/"]
         {
-            assert_eq!(check(good, false), Ok(()), "{good}");
+            assert_eq!(check("-e", good, false), Ok(()), "{good}");
         }
         for bad in ["", "nonsense", "http://", "ftp://a:1", "a:", ":7101", "https://a:1"] {
-            assert!(check(bad, false).is_err(), "{bad}");
+            assert!(check("-e", bad, false).is_err(), "{bad}");
         }
-        assert_eq!(check("https://a:1", true), Ok(()));
+        assert_eq!(check("-e", "https://a:1", true), Ok(()));
     }
 
     #[test]
