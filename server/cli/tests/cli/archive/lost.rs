@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 
 use super::holds;
 use super::shared::{files_in, fill, has_moved, tier};
-use crate::backup::{begins_with, destroy};
+use crate::backup::{begins_with, destroy, edit_config};
 use crate::groups::client;
 use crate::lifecycle::{at, refused, try_at};
 use crate::region::{Region, eventually, one_region, two_regions};
@@ -52,8 +52,13 @@ async fn a_generation_that_began_before_the_move_has_its_events_too() {
     let place = dir.path().join("backups");
     std::fs::create_dir(&place).unwrap();
     eu.configure(&format!("backup = {{ to = {place:?}, every = \"1s\" }}"));
+    edit_config(&eu, |config| config.replace(r#", after = "0s""#, r#", after = "1h""#));
     eu.start();
     fill(&eu, &["first", "second", "third", "newer", "newest"]).await;
+    eventually("the backup has the events", || holds(&place, "newest!"));
+    eu.stop();
+    edit_config(&eu, |config| config.replace(r#", after = "1h""#, r#", after = "0s""#));
+    eu.start();
     eventually("the old events have moved", || has_moved(&eu, "third!"));
     assert!(!place.join("eu/parts").exists());
     let events = at(&eu, "read --all");
