@@ -86,9 +86,17 @@ fn unstamped(text: &Value) -> Option<Value> {
     Some(to_hex(&cursor.with_stamps([]).encode()).into())
 }
 
-/// Returns true if `new` differs from `old` only by further fields, or by the stamps in its cursors.
+/// Returns true if `new` differs from `old` only by further fields, or by signs of later events.
 fn extends(new: &Value, old: &Value) -> bool {
     match (new, old) {
+        // The position of a list of policies is the end of the log, which an overdue timer moves.
+        (_, Value::Object(old)) if old.contains_key("policies") => old.iter().all(|(key, old)| {
+            if key == "position" {
+                new[key].as_u64() >= old.as_u64()
+            } else {
+                extends(&new[key], old)
+            }
+        }),
         (_, Value::Object(old)) => old.iter().all(|(key, old)| extends(&new[key], old)),
         (Value::Array(new), Value::Array(old)) => {
             new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
