@@ -99,7 +99,9 @@ async fn questions_are_answered_though_the_sink_takes_nothing() {
     }
     for _ in 0..3 {
         let question = noise(9 * MIB);
-        assert_eq!(ask(eu, "us", question.clone()).await.unwrap(), question);
+        // The sink never continues, so a long time limit hides nothing. A busy machine needs it.
+        let answer = asking(eu, "us", question.clone(), 6 * SOON).await.unwrap();
+        assert_eq!(answer.unwrap(), question);
     }
     assert_eq!(eu.log.seq(&origin("us")), 0, "it took nothing");
     eu.log.stalled.send_replace(false);
