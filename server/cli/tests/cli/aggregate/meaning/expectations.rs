@@ -252,8 +252,11 @@ fn merged_definitions_keep_or_name_each_change(two: &Two) {
         eventually("both changes count", || side.get("till-1", 2)["value"] == merged);
         side.define(&refunding);
     }
-    let tipping =
-        |tip: &str| till(3, json!({ "Paid": paid, "Refunded": refunded, "Tipped": [tip] }));
+    let tipping = |tip: &str| {
+        let mut tipping = till(3, json!({ "Paid": paid, "Refunded": refunded, "Tipped": [tip] }));
+        tipping["fields"]["note"] = "flag".into();
+        tipping
+    };
     two.apart(|| {
         eu.define(&tipping("n += 1"));
         us.define(&tipping("n += 2"));
