@@ -33,6 +33,7 @@ pub mod digest;
 pub mod durations;
 pub mod errors;
 pub mod event;
+pub mod feed;
 mod fingerprint;
 pub mod format;
 pub mod groups;

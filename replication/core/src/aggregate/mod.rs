@@ -27,7 +27,6 @@ mod counter;
 mod definition;
 mod document;
 mod ends;
-pub mod feed;
 mod field;
 mod list;
 mod map;

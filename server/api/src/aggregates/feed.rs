@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::Refusal;
-use anabranch_core::aggregate::feed::FeedCursor;
 use anabranch_core::atlas::access::{Streams, Verb};
+use anabranch_core::feed::FeedCursor;
 use anabranch_engine::gateway::read::covering;
 use anabranch_engine::gateway::seen_in;
 use anabranch_proto::convert::{invalid, refusal_status};

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use anabranch_base::env::Awaited;
 use anabranch_core::aggregate::Definition;
-use anabranch_core::aggregate::feed::{Cuts, Edition, Place, Round};
 use anabranch_core::atlas::members;
 use anabranch_core::conflict::Declaration;
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
+use anabranch_core::feed::{Cuts, Edition, Place, Round};
 use anabranch_core::retention::Scope;
 use anabranch_core::{Context, subject};
 use tokio::time::Instant;

@@ -7,11 +7,11 @@ use std::ops::Range;
 
 use anabranch_base::env::Awaited;
 use anabranch_core::aggregate::Definition;
-use anabranch_core::aggregate::feed::Cuts;
 use anabranch_core::atlas::members;
 use anabranch_core::conflict::Declaration;
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
+use anabranch_core::feed::Cuts;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::retention::{Record, Scope};
 use anabranch_core::{Context, EventRef, Origin, Seq, subject};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::Stamp;
-use anabranch_core::aggregate::feed::Place;
 use anabranch_core::conflict::{Declaration, Policy};
+use anabranch_core::feed::Place;
 use anabranch_core::retention::{DELETED, Record, RetentionPolicy, Rule, Scope};
 
 use super::*;

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Definition;
+use crate::aggregate::Definition;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::cursor::SessionToken;
