@@ -134,7 +134,8 @@ export const retentionRule = scoped(
   shape({ stream: text, category: text, maxEvents: count, maxAgeMs: count, maxIdleMs: count }),
 );
 export const residencyOptions = shape({ keepExisting: flag });
-export const devStoreOptions = shape({ regions: oneOf(1, 3), binary: text, port: count });
+export const cancelOptions = shape({ ifWaiting: flag });
+export const devStoreOptions = shape({ regions: oneOf(1, 3), binary: text, port: count, masterKey: flag, login: flag });
 export const functions = each(object, callable);
 export const eventTypesOptions = shape({ formerly: each(object, texts) });
 export const cacheOptions = shape({ capacity: count });

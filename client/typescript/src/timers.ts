@@ -19,10 +19,21 @@ export function schedule(event: NewEvent, timer: string, due: Due): NewEvent {
   return { ...event, type: "", metadata: { ...event.metadata, $timer: timer, $type: event.type, ...metadataOf(due) } };
 }
 
-/** Returns the cancellation of a timer. If the timer no longer waits, its append throws `TimerRefused`. */
-export function cancelTimer(stream: string, timer: string): NewEvent {
+/**
+ * Returns the cancellation of a timer. If the timer does not wait, its append throws `TimerRefused`.
+ * With `ifWaiting`, the append also succeeds if the timer has ended or is unknown.
+ */
+export function cancelTimer(stream: string, timer: string, options: { ifWaiting?: boolean } = {}): NewEvent {
   check.text("timer", timer);
-  return { stream, type: "", metadata: { $timer: timer, $cancel: "" } };
+  check.cancelOptions("options", options);
+  if (!options.ifWaiting) return { stream, type: "", metadata: { $timer: timer, $cancel: "" } };
+  if (timer === "*") throw new TypeError('"*" is not the id of a timer; use cancelTimers to cancel all timers of a stream');
+  return { stream, type: "", metadata: { $timer: "*", $cancel: timer } };
+}
+
+/** Returns the cancellation of all timers of a stream that wait. Those that the same append schedules stay. */
+export function cancelTimers(stream: string): NewEvent {
+  return { stream, type: "", metadata: { $timer: "*", $cancel: "*" } };
 }
 
 function metadataOf(due: Due): Record<string, string> {

@@ -29,9 +29,21 @@ def schedule(
     return replace(event, type="", metadata={**(event.metadata or {}), "$timer": _id(timer), "$type": event.type, **due})
 
 
-def cancel_timer(stream: str, timer: str) -> NewEvent:
-    """Returns the cancellation of a timer. If the timer no longer waits, its append raises `TimerRefused`."""
-    return NewEvent(stream, "", metadata={"$timer": _id(timer), "$cancel": ""})
+def cancel_timer(stream: str, timer: str, *, if_waiting: bool = False) -> NewEvent:
+    """Returns the cancellation of a timer. If the timer does not wait, its append raises `TimerRefused`.
+
+    With `if_waiting`, the append also succeeds if the timer has ended or is unknown.
+    """
+    if not if_waiting:
+        return NewEvent(stream, "", metadata={"$timer": _id(timer), "$cancel": ""})
+    if timer == "*":
+        raise ValueError("'*' is not the id of a timer; use cancel_timers to cancel all timers of a stream")
+    return NewEvent(stream, "", metadata={"$timer": "*", "$cancel": _id(timer)})
+
+
+def cancel_timers(stream: str) -> NewEvent:
+    """Returns the cancellation of all timers of a stream that wait. Those that the same append schedules stay."""
+    return NewEvent(stream, "", metadata={"$timer": "*", "$cancel": "*"})
 
 
 def _id(timer: str) -> str:
