@@ -8,6 +8,6 @@ export { type CookieOptions, sessionMiddleware } from "./middleware.js";
 export { AggregateProjection, type AggregateProjectionOptions, Projection, type ProjectionOptions } from "./projection.js";
 export { StateCache } from "./states.js";
 export { DevStore, type DevStoreOptions } from "./testing.js";
-export { cancelTimer, type Due, schedule, type Timer } from "./timers.js";
+export { cancelTimer, cancelTimers, type Due, schedule, type Timer } from "./timers.js";
 export { type Decoded, EventTypes, type Parsers } from "./typed.js";
 export * from "./types.js";

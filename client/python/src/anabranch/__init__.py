@@ -12,7 +12,7 @@ from ._event_types import event_type
 from ._projection import AggregateProjection, Projection
 from ._query import Condition, EventQuery, QueryItem
 from ._states import StateCache
-from ._timers import cancel_timer, schedule
+from ._timers import cancel_timer, cancel_timers, schedule
 from ._types import (
     Aggregate, Appended, Batch, ChangePage, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order,
     Placeholder, RetryKey, Standing, Tls, event,
@@ -31,6 +31,6 @@ __all__ = [
     "FoundConflict", "GivenUp", "GroupRefused", "HomedCategory", "Invalid", "Login", "LostEvents", "NewEvent",
     "NoDefinition", "Order", "Park", "Placeholder", "Policy", "Projection", "QueryItem", "Refused", "RegionsShort",
     "ResidencyRule", "RetentionRule", "RetryAfter", "RetryKey", "Standing", "StateCache", "Timer", "TimerRefused",
-    "Tls", "Transaction", "Unavailable", "Unknown", "Withheld", "WriteLost", "cancel_timer", "event", "event_type",
-    "schedule",
+    "Tls", "Transaction", "Unavailable", "Unknown", "Withheld", "WriteLost", "cancel_timer", "cancel_timers", "event",
+    "event_type", "schedule",
 ]
