@@ -3,15 +3,19 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Metadata } from "@grpc/grpc-js";
 import { Attempts, type Policy } from "./attempts.js";
 import { toLost } from "./dots.js";
-import { Unavailable } from "./errors.js";
+import { Refused, Unavailable } from "./errors.js";
 import { isHealthy } from "./health.js";
-import { Events, type Method } from "./nodes.js";
+import { Events, type Method, refusalOf } from "./nodes.js";
 import type { Regions } from "./regions.js";
 import { Session } from "./session.js";
 import type { GivenUp, GiveUpOptions, LostEvents } from "./types.js";
 
 /** Time between two checks of the own region, and so the longest time that it may be behind when the client returns. */
 const CHECK_EVERY_MS = 2000;
+/** Field that a node names when it refuses a token of another installation. */
+const FOREIGN = "session_token.installation";
+/** Time after which the check of a cookie begins no new attempt. */
+const COOKIE_CHECK_WITHIN_MS = 1000;
 
 export type WithToken = { sessionToken: Buffer };
 /** Request, or a function that makes one for each attempt. */
@@ -50,6 +54,25 @@ export class Calls {
     return this.session.tokens((tokens) => this.combine(tokens));
   }
 
+  /** Drops the cookies of other installations, unless a node has already accepted the session. */
+  async checkCookies(): Promise<void> {
+    const cookies = this.session.unchecked;
+    if (cookies.length > 1 && !(await this.isForeign(Buffer.concat(cookies)))) return;
+    const areForeign = await Promise.all(cookies.map((each) => this.isForeign(each)));
+    this.session.dropCookies(cookies.filter((_, nth) => areForeign[nth]));
+  }
+
+  /** Does as `Attempts.failed`, and returns the tokens for the next attempt. They lack any foreign cookie. */
+  async failed(error: unknown, attempts: Attempts, sent: Buffer[]): Promise<Buffer[]> {
+    if (this.session.hasCookies && refusalOf(error).invalid?.field === FOREIGN) {
+      await this.checkCookies();
+      const tokens = await this.tokens();
+      if (!Buffer.concat(tokens).equals(Buffer.concat(sent))) return tokens;
+    }
+    await attempts.failed(error);
+    return sent;
+  }
+
   /** Makes a change in any region. */
   write<R, A extends WithToken>(method: Method<R, A>, request: Request<R>, metadata?: Metadata): Promise<A> {
     return this.call(method, request, this.attempts({ writes: true }), metadata);
@@ -73,15 +96,15 @@ export class Calls {
   async ask<R, A>(
     method: Method<R, A>, request: Request<R>, attempts = this.attempts(), metadata?: Metadata,
   ): Promise<{ answer: A; tokens: Buffer[] }> {
-    const tokens = await this.tokens();
-    return { answer: await this.repeat(method, request, tokens, attempts, metadata), tokens };
+    return this.repeat(method, request, await this.tokens(), attempts, metadata);
   }
 
   /** Removes lost events from the session and a cursor. It combines no tokens, since that needs their events. */
   async giveUp({ cursor, missing }: GiveUpOptions): Promise<GivenUp> {
     const lost: LostEvents[] = [];
-    for (const tokens of this.session.parts()) {
-      const answer = await this.repeat(Events.GiveUp, { cursor, missing }, tokens, this.attempts());
+    await this.checkCookies();
+    for (const part of this.session.parts()) {
+      const { answer, tokens } = await this.repeat(Events.GiveUp, { cursor, missing }, part, this.attempts());
       this.session.replace(tokens, answer.sessionToken);
       if (cursor?.length) cursor = answer.cursor;
       lost.push(...answer.lost.map(toLost));
@@ -137,7 +160,7 @@ export class Calls {
         await attempts.moveOn(new Unavailable("the node ended the call", {}));
       } catch (error) {
         if (answered) attempts.restart();
-        await attempts.failed(error);
+        tokens = await this.failed(error, attempts, tokens);
       } finally {
         clearTimeout(connecting);
         reads.delete(call);
@@ -151,7 +174,7 @@ export class Calls {
 
   private async repeat<R, A>(
     method: Method<R, A>, request: Request<R>, tokens: Buffer[], attempts: Attempts, metadata?: Metadata,
-  ): Promise<A> {
+  ): Promise<{ answer: A; tokens: Buffer[] }> {
     attempts.restart();
     const firstSent = performance.now();
     for (;;) {
@@ -163,9 +186,9 @@ export class Calls {
       try {
         const answer = await attempts.send(method, message, this.attemptTimeoutMs, metadata);
         attempts.answered();
-        return answer;
+        return { answer, tokens };
       } catch (error) {
-        await attempts.failed(error);
+        tokens = await this.failed(error, attempts, tokens);
       }
     }
   }
@@ -176,6 +199,16 @@ export class Calls {
     const frames = this.withSession(tokens).stream(Events.Read, request, this.attempts(policy));
     for await (const frame of frames) return frame.sessionToken;
     throw new Error("a subscription ended without an answer");
+  }
+
+  /** Returns true if a node refuses a token as that of another installation. After other failures, it is false. */
+  private async isForeign(token: Buffer): Promise<boolean> {
+    try {
+      await this.combine(token, { timeoutMs: COOKIE_CHECK_WITHIN_MS });
+      return false;
+    } catch (error) {
+      return error instanceof Refused && error.refusal.invalid?.field === FOREIGN;
+    }
   }
 
   /** Lets a client that has moved find out if it can return, without putting a call at risk. */

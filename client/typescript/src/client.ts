@@ -60,6 +60,7 @@ export class Client {
 
   /** Returns a token for everything that this client has written and seen. It is valid in every region. */
   async sessionToken(): Promise<Uint8Array> {
+    await this.calls.checkCookies();
     return Buffer.concat(await this.calls.tokens());
   }
 
@@ -142,7 +143,7 @@ export class Client {
         throw error instanceof Refused ? attempts.outcome(error) : error;
       }
     }
-    return this.send(key, [], timeoutMs, attempts);
+    return this.send(key, [Buffer.from(key.request.sessionToken ?? "")], timeoutMs, attempts);
   }
 
   /**
@@ -534,7 +535,8 @@ export class Client {
       } catch (error) {
         const short = refusalOf(error).regionsShort;
         if (short?.appended) throw new RegionsShort(this.appended(short.appended, tokens, attempts));
-        await attempts.failed(error);
+        tokens = await this.calls.failed(error, attempts, tokens);
+        request.sessionToken = Buffer.concat(tokens);
       }
     }
   }

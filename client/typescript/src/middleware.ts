@@ -1,7 +1,7 @@
 // Sessions in cookies, for Express (docs/develop/web-applications.md).
 //
 // A browser sends requests side by side, and their answers come in any order. So each token has a cookie of its own, and
-// an answer removes only the cookies that its token covers.
+// an answer removes only the cookies that its token covers, and those of another installation.
 import { createHash } from "node:crypto";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import * as check from "./checks.js";
@@ -29,13 +29,15 @@ export function sessionMiddleware(client: Client, options: CookieOptions = {}): 
   const shared = `; Path=/; HttpOnly; SameSite=Lax${options.domain ? `; Domain=${options.domain}` : ""}`;
   return (request, response, next) => {
     const cookies = new Map([...(request.headers.cookie ?? "").matchAll(COOKIE)].map(([, name, value]) => [name, value]));
-    const given = tokenIn(cookies);
-    const own = client.withSession(given);
+    const given = tokensIn(cookies);
+    const own = client.withSession();
+    const { session } = own["calls"];
+    session.beginWithCookies(given);
     const attributes = shared + (request.secure ? "; Secure" : "");
     const { writeHead } = response;
     response.writeHead = function (this: typeof response, ...args: unknown[]) {
-      const tokens = own["calls"].session.parts().flat();
-      if (!Buffer.concat(tokens).equals(given)) {
+      const tokens = session.parts().flat();
+      if (!Buffer.concat(tokens).equals(Buffer.concat(given))) {
         const fresh = new Map(tokens.flatMap(cookiesOf));
         const lines = [...cookies.keys()].filter((name) => !fresh.has(name)).map((name) => `${name}=; Max-Age=0`);
         for (const [name, value] of fresh) lines.push(`${name}=${value}; Max-Age=${maxAge}`);
@@ -71,13 +73,13 @@ function cookiesOf(token: Buffer): [string, string][] {
   return (text.match(PIECE) ?? []).map((piece, nth): [string, string] => [nameOf(text) + (nth ? `-${nth}` : ""), piece]);
 }
 
-/** Joins the tokens that fit their names. The others are damaged. */
-function tokenIn(cookies: Map<string, string>): Buffer {
+/** Returns the tokens that fit their names. The others are damaged. */
+function tokensIn(cookies: Map<string, string>): Buffer[] {
   const texts = new Map<string, string>();
   for (const name of [...cookies.keys()].sort()) {
     const first = name.slice(0, nameOf("").length);
     texts.set(first, (texts.get(first) ?? "") + cookies.get(name));
   }
   const whole = [...texts].filter(([name, text]) => name === nameOf(text));
-  return Buffer.concat(whole.map(([, text]) => Buffer.from(text, "base64url")));
+  return whole.map(([, text]) => Buffer.from(text, "base64url"));
 }

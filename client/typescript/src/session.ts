@@ -2,6 +2,8 @@
 //
 // Tokens are opaque, but several tokens in a row are a valid token. The token of an answer covers the tokens of
 // its request, and replaces them. So a session holds one token for each call that ran at the same time.
+//
+// A session may begin with the tokens of a browser's cookies. Some of those may be of another installation.
 
 /** Most tokens in one request, and the bytes that a node accepts. Tokens grow with the regions and shards. */
 const TOKENS_MAX = 16;
@@ -10,12 +12,30 @@ const BYTES_MAX = 16 * 1024;
 export class Session {
   /** Time at which events were last given up, by `performance.now()`. */
   gaveUpAt: number = -Infinity;
+  hasCookies = false;
+  /** Tokens of the cookies, until a node has accepted them. The session holds them as one token. */
+  unchecked: Buffer[] = [];
   private readonly held = new Map<string, Buffer>();
   private combining?: Promise<void>;
 
+  beginWithCookies(tokens: Buffer[]): void {
+    this.replace([], Buffer.concat(tokens));
+    this.hasCookies = true;
+    this.unchecked = tokens;
+  }
+
+  /** Removes tokens of cookies, and keeps the others. */
+  dropCookies(foreign: Buffer[]): void {
+    const old = Buffer.concat(this.unchecked);
+    this.unchecked = this.unchecked.filter((each) => !foreign.includes(each));
+    if (this.held.has(old.toString("hex"))) this.replace([old], Buffer.concat(this.unchecked));
+  }
+
   /** Adds the token of an answer, and removes the tokens that it covers. */
   add(token: Buffer, covered: Buffer[]): void {
-    if (token.length > 0) this.replace(covered, token);
+    if (token.length === 0) return;
+    if (this.unchecked.length > 0 && covered.some((each) => each.equals(Buffer.concat(this.unchecked)))) this.unchecked = [];
+    this.replace(covered, token);
   }
 
   /** Removes tokens, even if the new one covers less or is empty. */

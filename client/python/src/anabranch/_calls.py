@@ -10,9 +10,9 @@ from typing import Any
 import grpc
 
 from . import _cancel, _threads
-from ._attempts import Attempts
+from ._attempts import Attempts, refusal_of
 from ._dots import LostEvents, lost_of
-from ._errors import AnabranchError, Unavailable
+from ._errors import AnabranchError, Refused, Unavailable
 from ._health import is_healthy
 from ._nodes import Node, Nodes
 from ._regions import Regions
@@ -24,6 +24,10 @@ from .v1.events_pb2 import GiveUpRequest, ReadRequest
 Method = Callable[[Node], Any]
 # Time between two checks of the own region, and so the longest time that it may be behind when the client returns.
 CHECK_EVERY = 2
+# Field that a node names when it refuses a token of another installation.
+FOREIGN = "session_token.installation"
+# Time after which the check of a cookie begins no new attempt.
+COOKIE_CHECK_WITHIN = 1
 
 
 @dataclass(frozen=True)
@@ -50,6 +54,23 @@ class Calls:
         combined = partial(self.session.tokens, self._combine)
         return await Wait(combined, partial(_threads.run, combined, self.session.combiner))
 
+    async def check_cookies(self) -> None:
+        """Drops the cookies of other installations, unless a node has already accepted the session."""
+        cookies = self.session.unchecked
+        if len(cookies) > 1 and not await self._is_foreign(b"".join(cookies)):
+            return
+        self.session.drop_cookies([each for each in cookies if await self._is_foreign(each)])
+
+    async def failed(self, error: grpc.RpcError, attempts: Attempts, sent: list[bytes]) -> list[bytes]:
+        """Does as `Attempts.failed`, and returns the tokens for the next attempt. They lack any foreign cookie."""
+        if self.session.has_cookies and refusal_of(error).invalid.field == FOREIGN:
+            await self.check_cookies()
+            tokens = await self.tokens()
+            if tokens != sent:
+                return tokens
+        await attempts.failed(error)
+        return sent
+
     async def write(self, method: Method, request: Any, **options: Any) -> Any:
         """Makes a change in any region."""
         return await self.call(method, request, self.attempts(writes=True), **options)
@@ -75,16 +96,15 @@ class Calls:
     ) -> tuple[Any, list[bytes]]:
         """Returns the answer to a request, and the session tokens that were sent with it."""
         tokens = await self.tokens()
-        if hasattr(request, "session_token"):
-            request.session_token = b"".join(tokens)
-        return await self._repeat(method, request, attempts or self.attempts(), **options), tokens
+        return await self._repeat(method, request, tokens, attempts or self.attempts(), **options)
 
     async def give_up(self, cursor: bytes | None, missing: bool) -> GivenUp:
         """Removes lost events from the session and a cursor. It combines no tokens, since that needs their events."""
         lost: list[LostEvents] = []
-        for tokens in self.session.parts():
-            request = GiveUpRequest(session_token=b"".join(tokens), cursor=cursor, missing=missing)
-            answer = await self._repeat(lambda node: node.events.GiveUp, request, self.attempts())
+        await self.check_cookies()
+        for part in self.session.parts():
+            request = GiveUpRequest(cursor=cursor, missing=missing)
+            answer, tokens = await self._repeat(lambda node: node.events.GiveUp, request, part, self.attempts())
             self.session.replace(tokens, answer.session_token)
             cursor = answer.cursor if cursor else cursor
             lost += map(lost_of, answer.lost)
@@ -94,18 +114,22 @@ class Calls:
         longest = {replace(each, last=0): each for each in sorted(lost, key=lambda each: each.last)}
         return GivenUp(cursor, list(longest.values()))
 
-    async def _repeat(self, method: Method, request: Any, attempts: Attempts, **options: Any) -> Any:
+    async def _repeat(
+        self, method: Method, request: Any, tokens: list[bytes], attempts: Attempts, **options: Any
+    ) -> tuple[Any, list[bytes]]:
         attempts.restart()
         first_sent = time.monotonic()
         while True:
+            if hasattr(request, "session_token"):
+                request.session_token = b"".join(tokens)
             if attempts.in_doubt and hasattr(request, "first_sent_ms_ago"):
                 request.first_sent_ms_ago = int((time.monotonic() - first_sent) * 1000) + 1
             try:
                 answer = await attempts.send(method, request, self.attempt_timeout, **options)
                 attempts.answered()
-                return answer
+                return answer, tokens
             except grpc.RpcError as error:
-                await attempts.failed(error)
+                tokens = await self.failed(error, attempts, tokens)
 
     def pages(self, method: Method, request: Any) -> Generator[Any, None, None]:
         """Yields each page of a list."""
@@ -149,7 +173,7 @@ class Calls:
                     continue
                 finish(attempts.move_on(Unavailable("the node ended the call")))
             except grpc.RpcError as error:
-                finish(attempts.failed(error))
+                tokens = finish(self.failed(error, attempts, tokens))
             finally:
                 call.cancel()
             if gaps:
@@ -171,6 +195,15 @@ class Calls:
         request = ReadRequest(all={}, end={}, follow=True)
         calls = replace(self, session=Session(tokens))
         return next(calls.stream(lambda node: node.events.Read, request, self.attempts(only=only))).session_token
+
+    async def _is_foreign(self, token: bytes) -> bool:
+        """Returns true if a node refuses a token as that of another installation. After other failures, it is false."""
+        ask = partial(replace(self, timeout=COOKIE_CHECK_WITHIN)._combine, token)
+        try:
+            await Wait(ask, partial(_threads.run, ask))
+        except Refused as refused:
+            return refused.refusal.invalid.field == FOREIGN
+        return False
 
     def _check_own_region(self) -> None:
         """Lets a client that has moved find out if it can return, without putting a call at risk."""

@@ -81,6 +81,7 @@ class Client:
     @blocking
     async def session_token(self) -> bytes:
         """Returns a token for everything that this client has written and seen. It is valid in every region."""
+        await self._calls.check_cookies()
         return b"".join(await self._calls.tokens())
 
     def with_session(self, token: bytes = b"") -> "Client":
@@ -203,7 +204,7 @@ class Client:
                 key._request.session_token = b"".join(await self._calls.tokens())
             except Refused as refused:
                 raise attempts.outcome(refused) from None
-        return await self._send(key, [], self._calls.timeout, attempts)
+        return await self._send(key, [key._request.session_token], self._calls.timeout, attempts)
 
     @overload
     def update(
@@ -675,7 +676,8 @@ class Client:
                 short = refusal_of(error).regions_short
                 if short.HasField("appended"):
                     raise RegionsShort(self._appended(short.appended, tokens, attempts)) from None
-                await attempts.failed(error)
+                tokens = await self._calls.failed(error, attempts, tokens)
+                request.session_token = b"".join(tokens)
 
     def _appended(self, answer: events_pb2.AppendResponse, tokens: list[bytes], attempts: Attempts) -> Appended:
         attempts.answered()

@@ -2,6 +2,8 @@
 
 Tokens are opaque, but several tokens in a row are a valid token. The token of an answer covers the tokens of
 its request, and replaces them. So a session holds one token for each call that ran at the same time.
+
+A session may begin with the tokens of a browser's cookies. Some of those may be of another installation.
 """
 import math
 from collections.abc import Callable, Iterable
@@ -22,6 +24,9 @@ def _most(tokens: list[bytes]) -> int:
 class Session:
     def __init__(self, token: bytes = b"") -> None:
         self._tokens = {token} if token else set()
+        self.has_cookies = False
+        # Tokens of the cookies, until a node has accepted them. The session holds them as one token.
+        self.unchecked: list[bytes] = []
         self.gave_up_at: float = -math.inf  # monotonic time at which events were last given up
         # A fork copies a lock, but not the thread that would release it.
         self._changing = PerProcess(Lock)
@@ -29,11 +34,29 @@ class Session:
         # Under asyncio, calls queue for this thread, so that none holds a thread while it waits for the lock.
         self.combiner = PerProcess(lambda: ThreadPoolExecutor(1, "anabranch-session"))
 
+    @staticmethod
+    def of_cookies(tokens: list[bytes]) -> "Session":
+        session = Session(b"".join(tokens))
+        session.has_cookies = True
+        session.unchecked = tokens
+        return session
+
+    def drop_cookies(self, foreign: list[bytes]) -> None:
+        """Removes tokens of cookies, and keeps the others."""
+        with self._changing.get():
+            old = b"".join(self.unchecked)
+            self.unchecked = [each for each in self.unchecked if each not in foreign]
+            if old in self._tokens:
+                self._tokens = (self._tokens - {old} | {b"".join(self.unchecked)}) - {b""}
+
     def add(self, token: bytes, covered: Iterable[bytes]) -> None:
         """Adds the token of an answer, and removes the tokens that it covers."""
         if token:
             with self._changing.get():
-                self._tokens = self._tokens.difference(covered) | {token}
+                others = self._tokens.difference(covered)
+                if self.unchecked and b"".join(self.unchecked) not in others:
+                    self.unchecked = []
+                self._tokens = others | {token}
 
     def replace(self, old: Iterable[bytes], token: bytes) -> None:
         """Removes tokens, even if the new one covers less or is empty."""

@@ -1,16 +1,18 @@
 """Sessions in cookies, for FastAPI, Starlette and other ASGI frameworks (docs/develop/web-applications.md).
 
 A browser sends requests side by side, and their answers come in any order. So each token has a cookie of its own, and
-an answer removes only the cookies that its token covers.
+an answer removes only the cookies that its token covers, and those of another installation.
 """
 import base64
 import hashlib
 import re
 from collections.abc import Awaitable, Callable, MutableMapping
+from dataclasses import replace
 from typing import Any
 
 from ._asyncio import AsyncClient
 from ._client import Client
+from ._session import Session
 
 __all__ = ["SessionMiddleware"]
 
@@ -47,14 +49,16 @@ class SessionMiddleware:
             return await self._app(scope, receive, send)
         header = ";".join(value.decode("latin-1") for name, value in scope["headers"] if name == b"cookie")
         cookies = dict(_COOKIE.findall(header))
-        given = _token_in(cookies)
-        client = self._client.with_session(given)
-        session = (client._blocking if isinstance(client, AsyncClient) else client)._calls.session
+        given = _tokens_in(cookies)
+        session = Session.of_cookies(given)
+        client = self._client.with_session()
+        blocking = client._blocking if isinstance(client, AsyncClient) else client
+        blocking._calls = replace(blocking._calls, session=session)
         attributes = self._attributes + ("; Secure" if scope.get("scheme") == "https" else "")
 
         async def send_with_cookies(message: _Message) -> None:
             tokens = [each for part in session.parts() for each in part]
-            if message["type"] == "http.response.start" and b"".join(tokens) != given:
+            if message["type"] == "http.response.start" and b"".join(tokens) != b"".join(given):
                 new = {name: value for each in tokens for name, value in _cookies_of(each).items()}
                 lines = [f"{name}=; Max-Age=0" for name in cookies if name not in new]
                 lines += [f"{name}={value}; Max-Age={self._max_age}" for name, value in new.items()]
@@ -76,11 +80,11 @@ def _cookies_of(token: bytes) -> dict[str, str]:
     return {_name_of(text) + (f"-{nth}" if nth else ""): piece for nth, piece in pieces}
 
 
-def _token_in(cookies: dict[str, str]) -> bytes:
-    """Joins the tokens that fit their names. The others are damaged."""
+def _tokens_in(cookies: dict[str, str]) -> list[bytes]:
+    """Returns the tokens that fit their names. The others are damaged."""
     texts: dict[str, str] = {}
     for name, value in sorted(cookies.items()):
         first = name[: len(_name_of(""))]
         texts[first] = texts.get(first, "") + value
     whole = (text for name, text in texts.items() if name == _name_of(text) and len(text) % 4 != 1)
-    return b"".join(base64.urlsafe_b64decode(text + "==") for text in whole)
+    return [base64.urlsafe_b64decode(text + "==") for text in whole]
