@@ -135,6 +135,7 @@ export const retentionRule = scoped(
 );
 export const residencyOptions = shape({ keepExisting: flag });
 export const cancelOptions = shape({ ifWaiting: flag });
+export const fireOptions = shape({ stream: text });
 export const devStoreOptions = shape({ regions: oneOf(1, 3), binary: text, port: count, masterKey: flag, login: flag });
 export const functions = each(object, callable);
 export const eventTypesOptions = shape({ formerly: each(object, texts) });

@@ -1,14 +1,14 @@
 // A real, empty store for the tests of an application.
 import { execFile, spawn } from "node:child_process";
-import { randomInt } from "node:crypto";
-import { mkdtemp, rm } from "node:fs/promises";
+import { randomBytes, randomInt } from "node:crypto";
+import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import * as check from "./checks.js";
 import { Client } from "./client.js";
-import type { ClientOptions } from "./types.js";
+import type { ClientOptions, Login, Tls } from "./types.js";
 
 /** First ports to choose from. Three regions take 300 ports. Systems use higher ones for outgoing connections. */
 const PORTS = Array.from({ length: 20 }, (_, nth) => 10_000 + 300 * nth);
@@ -21,12 +21,21 @@ export interface DevStoreOptions {
   binary?: string;
   /** First port. Default: a free one. */
   port?: number;
+  /** True: events can have a subject. */
+  masterKey?: boolean;
+  /** True: the store has TLS, access control, and the user `admin`. */
+  login?: boolean;
 }
 
 /** Runs `anabranch dev`. `close` ends it and removes its events. */
 export class DevStore {
   /** Addresses of the nodes of each region. */
   readonly endpoints: Record<string, string[]> = {};
+  /** With `login`: the authority of the nodes' certificates. */
+  tls?: Tls;
+  /** With `login`: the user that may do everything. */
+  admin?: { user: string; password: string };
+  private data = "";
   private readonly cleanups: (() => unknown)[] = [];
 
   private constructor(private binary: string, private port: number) {}
@@ -38,7 +47,11 @@ export class DevStore {
     for (;;) {
       const [port] = ports.splice(randomInt(ports.length), 1);
       const store = new DevStore(options.binary || process.env.ANABRANCH || "anabranch", port);
-      const problem = await store.run(options.regions ?? 1);
+      const problem = await store.run(options);
+      if (!problem && options.login) {
+        store.tls = { ca: await readFile(join(store.data, "certs/ca.pem")) };
+        store.admin = { user: "admin", password: (await readFile(join(store.data, "admin.password"), "utf8")).trim() };
+      }
       if (!problem) return store;
       await store.close();
       if (ports.length === 0 || !problem.includes("in use")) throw new Error(`anabranch dev did not start: ${problem}`);
@@ -49,13 +62,37 @@ export class DevStore {
     for (const cleanup of this.cleanups.splice(0).reverse()) await cleanup();
   }
 
-  /** Returns a client of a region, with the others as fallback regions. It is closed with the store. */
+  /**
+   * Returns a client of a region, with the others as fallback regions. It is closed with the store.
+   * It logs in as `admin`, unless the options have another `login`.
+   */
   client(region = "eu", options: ClientOptions = {}): Client {
     const { [region]: own, ...fallbackRegions } = this.endpoints;
     if (!own) throw new TypeError(`this store has no region "${region}", only ${Object.keys(this.endpoints)}`);
-    const client = new Client(own, { region, fallbackRegions, ...options });
+    const client = new Client(own, { region, fallbackRegions, tls: this.tls, login: this.admin, ...options });
     this.cleanups.push(() => client.close());
     return client;
+  }
+
+  /** Creates a user, and returns its `login` for `client`. A permission has the form `"read,append order"`. */
+  async addUser(name: string, ...permissions: string[]): Promise<Login> {
+    if (!this.admin) throw new TypeError("this store has no access control; start it with { login: true }");
+    check.text("name", name);
+    check.texts("permissions", permissions);
+    const role = `${name}-role`;
+    const password = randomBytes(16).toString("hex");
+    for (const permission of permissions) await this.access(["allow", role, ...permission.trim().split(/\s+/)]);
+    await this.access(["assign", name, role]);
+    await this.access(["password", name, `--regions=${Object.keys(this.endpoints).length}`], password);
+    return { user: name, password };
+  }
+
+  /** Fires the timers that are due within this time, the earliest first. The clock does not move. */
+  async fireTimers(withinMs: number, options: { stream?: string } = {}): Promise<void> {
+    check.time("withinMs", withinMs);
+    check.fireOptions("options", options);
+    const only = options.stream == null ? [] : [`--stream=${options.stream}`];
+    await this.command("fire-timers", `--within=${Math.ceil(withinMs)}ms`, ...only);
   }
 
   /** Cuts a region off from the others. Clients still reach it. */
@@ -83,14 +120,30 @@ export class DevStore {
     return this.command("seal", region);
   }
 
-  private async command(...words: string[]): Promise<void> {
-    await promisify(execFile)(this.binary, ["dev", ...words, `--port=${this.port}`]);
+  private command(...words: string[]): Promise<void> {
+    return this.execute(["dev", ...words, `--port=${this.port}`]);
+  }
+
+  private access(words: string[], input?: string): Promise<void> {
+    const flags = [`--endpoint=${this.endpoints.eu.join()}`, `--ca=${this.data}/certs/ca.pem`, "--user=admin"];
+    return this.execute(["access", ...words, ...flags], input, { ANABRANCH_PASSWORD: this.admin?.password });
+  }
+
+  private async execute(words: string[], input?: string, variables: NodeJS.ProcessEnv = {}): Promise<void> {
+    // The caller's variables may belong to another installation.
+    const others = Object.entries(process.env).filter(([name]) => !name.startsWith("ANABRANCH_"));
+    const done = promisify(execFile)(this.binary, words, { env: { ...Object.fromEntries(others), ...variables } });
+    // A command that fails may end before it reads its input.
+    done.child.stdin?.on("error", () => {}).end(input);
+    await done;
   }
 
   /** Waits until the nodes serve, or returns the reason why they do not. */
-  private async run(regions: number): Promise<string | null> {
-    const data = await mkdtemp(join(tmpdir(), "anabranch-"));
-    const child = spawn(this.binary, ["dev", `--regions=${regions}`, `--port=${this.port}`, `--data=${data}`]);
+  private async run(options: DevStoreOptions): Promise<string | null> {
+    const regions = options.regions ?? 1;
+    this.data = await mkdtemp(join(tmpdir(), "anabranch-"));
+    const flags = [...(options.masterKey ? ["--master-key"] : []), ...(options.login ? ["--login"] : [])];
+    const child = spawn(this.binary, ["dev", `--regions=${regions}`, `--port=${this.port}`, `--data=${this.data}`, ...flags]);
     const kill = () => child.kill("SIGKILL");
     let log = "";
     child.stderr.on("data", (text) => (log = `${log}${text}`.slice(-4096)));
@@ -101,11 +154,11 @@ export class DevStore {
       process.off("exit", kill);
       kill();
       await ended;
-      await rm(data, { recursive: true, force: true });
+      await rm(this.data, { recursive: true, force: true });
     });
     const ready = new Promise<null>((resolve) => {
       createInterface({ input: child.stdout }).on("line", (line) => {
-        const found = /^ +(\w+) +(http:.*)/.exec(line);
+        const found = /^ +(\w+) +(https?:.*)/.exec(line);
         if (found) this.endpoints[found[1]] = found[2].split(" ");
         if (Object.keys(this.endpoints).length === regions) resolve(null);
       });

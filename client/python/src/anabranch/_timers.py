@@ -18,10 +18,7 @@ def schedule(
     if (after is None) == (at is None):
         raise TypeError("schedule needs either after or at")
     if at is None:
-        seconds = after.total_seconds() if isinstance(after, timedelta) else after
-        if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
-            raise ValueError(f"after must be a number of seconds from 0, or a timedelta, not {after!r}")
-        due = {"$after": str(math.ceil(seconds * 1000))}
+        due = {"$after": str(delay_ms("after", after))}
     elif isinstance(at, datetime) and at.utcoffset() is not None:
         due = {"$at": str(max(0, math.ceil(at.timestamp() * 1000)))}
     else:
@@ -44,6 +41,14 @@ def cancel_timer(stream: str, timer: str, *, if_waiting: bool = False) -> NewEve
 def cancel_timers(stream: str) -> NewEvent:
     """Returns the cancellation of all timers of a stream that wait. Those that the same append schedules stay."""
     return NewEvent(stream, "", metadata={"$timer": "*", "$cancel": "*"})
+
+
+def delay_ms(name: str, delay: float | timedelta | None) -> int:
+    """Checks the argument `name`, and returns it in whole milliseconds."""
+    seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
+        raise ValueError(f"{name} must be a number of seconds from 0, or a timedelta, not {delay!r}")
+    return math.ceil(seconds * 1000)
 
 
 def _id(timer: str) -> str:
