@@ -27,7 +27,7 @@ GUIDES = {
     "docs/develop/appending.md": "appending",
     "docs/develop/reading-and-subscribing.md": "reading",
 }
-WITHOUT_RUST = ["docs/develop/read-models.md", "docs/develop/timers.md"]
+WITHOUT_RUST = ["docs/develop/read-models.md", "docs/develop/timers.md", "docs/develop/testing.md"]
 PYTHON_ONLY = ["README.md", "docs/start/tutorial.md"]
 # The guides in Python and TypeScript must cope with these events: both forms of a decimal, and a forgotten payload.
 HISTORY = """
