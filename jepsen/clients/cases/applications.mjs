@@ -2,7 +2,10 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
-import { Behind, cancelTimer, Client, event, EventTypes, Projection, RetryAfter, schedule, sessionMiddleware, StateCache } from "anabranch";
+import {
+  Behind, cancelTimer, cancelTimers, Client, DevStore, event, EventTypes, Projection, RetryAfter, schedule, sessionMiddleware,
+  StateCache,
+} from "anabranch";
 import Sqlite from "better-sqlite3";
 import express from "express";
 import pg from "pg";
@@ -14,7 +17,13 @@ const tls = { ca: readFileSync("ca.pem"), cert: readFileSync("app.pem"), key: re
 const client = new Client(endpoints, { tls, login, timeoutMs: 60_000 });
 const range = (from, end) => Array.from({ length: end - from }, (_, nth) => from + nth);
 const sold = (stream, count = 1) => range(0, count).map(() => event(stream, "Sold", {}));
-const read = async (stream) => (await client.readWithCursor({ stream })).events;
+const read = async (stream, from = client) => (await from.readWithCursor({ stream })).events;
+
+async function all(items) {
+  const found = [];
+  for await (const each of items) found.push(each);
+  return found;
+}
 
 async function checkTypedEvents() {
   const types = new EventTypes({
@@ -153,11 +162,7 @@ async function checkProjection(name, connect, execute, rows) {
 
 async function checkTimers() {
   const rang = event("alarm-1", "Rang", 7, { tags: ["loud"] });
-  const timers = async (...stream) => {
-    const all = [];
-    for await (const each of client.timers(...stream)) all.push(each);
-    return all;
-  };
+  const timers = (...stream) => all(client.timers(...stream));
   const at = new Date("2100-01-01T00:00:00Z");
   await client.append([schedule(rang, "soon", { afterMs: 200 }), schedule(rang, "far", { at }), schedule(rang, "day", { afterMs: 864e5 })]);
   for await (const { events } of client.follow({ stream: "alarm-1" })) if (events.length) break;
@@ -174,7 +179,46 @@ async function checkTimers() {
   }
 }
 
+async function checkCancellations() {
+  const later = (timer, stream = "alarm-2") => schedule(event(stream, "Rang", {}), timer, { afterMs: 3_600_000 });
+  const ids = async (stream) => (await all(client.timers(stream))).map(({ id }) => id);
+  const cache = new StateCache(() => 0, (count) => count + 1);
+  const check = async (decided, waiting) => {
+    await client.update("alarm-2", (count) => [event("alarm-2", "Set", count), ...decided], { cache });
+    assert.deepEqual(await ids("alarm-2"), waiting);
+  };
+  await check([later("a"), later("b"), later("c"), later("a", "alarm-22")], ["a", "b", "c"]);
+  for (const timer of ["a", "a", "unknown"]) await check([cancelTimer("alarm-2", timer, { ifWaiting: true })], ["b", "c"]);
+  await check([later("d"), cancelTimers("alarm-2")], ["d"]);
+  // The second append has nothing to write.
+  for (const _ of range(0, 2)) await client.update("alarm-2", () => [cancelTimers("alarm-2")], { cache });
+  await check([], []);
+  assert.deepEqual((await read("alarm-2")).map((each) => each.json()), range(0, 6));
+  assert.deepEqual(await ids("alarm-22"), ["a"]);
+  assert.throws(() => cancelTimer("alarm-2", "*", { ifWaiting: true }), /cancelTimers/);
+}
+
+async function checkDevStore(store) {
+  const admin = store.client("eu", { timeoutMs: 60_000 });
+  await admin.classes().declare("trial", "eu");
+  const timers = [["trial-1", 14], ["trial-1", 7], ["trial-1", 30], ["trial-2", 1]];
+  await admin.append(timers.map(([stream, days]) => schedule(event(stream, "Due", days), `in-${days}`, { afterMs: days * 864e5 })));
+  await store.fireTimers(14 * 864e5, { stream: "trial-1" });
+  assert.deepEqual((await all(admin.read({ category: "trial" }))).map((each) => each.json()), [7, 14]);
+  await store.fireTimers(864e5);
+  assert.deepEqual((await all(admin.timers())).map(({ id }) => id), ["in-30"]);
+
+  const ada = store.client("eu", { login: await store.addUser("ada", "read,append user", "read trial"), timeoutMs: 60_000 });
+  await ada.append([event("user-1", "Named", "Ada", { subject: "ada" })]);
+  await assert.rejects(ada.append([event("trial-1", "Extended", {})]), { name: "Refused", message: /append/ });
+  await admin.forget("ada");
+  assert.deepEqual((await read("user-1", ada.withSession(await admin.sessionToken()))).map((each) => each.isForgotten), [true]);
+}
+
 await checkTimers();
+await checkCancellations();
+const store = await DevStore.start({ masterKey: true, login: true });
+await checkDevStore(store).finally(() => store.close());
 await checkTypedEvents();
 await checkOwnCookies();
 await checkCachedStates();

@@ -15,9 +15,10 @@ from uuid import UUID
 
 import psycopg
 from anabranch import (
-    AsyncClient, Behind, Client, EventQuery, Login, NewEvent, Projection, RetryAfter, StateCache, TimerRefused, Tls,
-    cancel_timer, event, schedule,
+    AsyncClient, Behind, Client, EventQuery, Login, NewEvent, Projection, Refused, RetryAfter, StateCache, TimerRefused,
+    Tls, cancel_timer, cancel_timers, event, schedule,
 )
+from anabranch.testing import DevStore
 from pydantic import BaseModel, Field
 
 postgres, us, *endpoints = sys.argv[1:]
@@ -237,7 +238,52 @@ def check_timers():
             schedule(rang, "slip", **due)
 
 
+def check_cancellations() -> None:
+    def later(timer: str, stream: str = "alarm-2") -> NewEvent:
+        return schedule(event(stream, "Rang", {}), timer, after=3600)
+
+    cache = StateCache(int, lambda count, _: count + 1)
+
+    def check(decided: list[NewEvent], waiting: list[str]) -> None:
+        client.update("alarm-2", lambda count: [event("alarm-2", "Set", count), *decided], cache=cache)
+        assert [each.id for each in client.timers("alarm-2")] == waiting
+
+    check([later("a"), later("b"), later("c"), later("a", "alarm-22")], ["a", "b", "c"])
+    for timer in ["a", "a", "unknown"]:
+        check([cancel_timer("alarm-2", timer, if_waiting=True)], ["b", "c"])
+    check([later("d"), cancel_timers("alarm-2")], ["d"])
+    # The second append has nothing to write.
+    for _ in range(2):
+        client.update("alarm-2", lambda _: [cancel_timers("alarm-2")], cache=cache)
+    check([], [])
+    assert [each.json() for each in client.read("alarm-2")] == list(range(6))
+    assert [each.id for each in client.timers("alarm-22")] == ["a"]
+    with raises(ValueError, "cancel_timers"):
+        cancel_timer("alarm-2", "*", if_waiting=True)
+
+
+def check_dev_store() -> None:
+    with DevStore(master_key=True, login=True) as store:
+        admin = store.client(timeout=60)
+        admin.classes().declare("trial", "eu")
+        timers = [("trial-1", 14), ("trial-1", 7), ("trial-1", 30), ("trial-2", 1)]
+        admin.append([schedule(event(stream, "Due", days), f"in-{days}", after=timedelta(days)) for stream, days in timers])
+        store.fire_timers(timedelta(days=14), stream="trial-1")
+        assert [each.json() for each in admin.read(category="trial")] == [7, 14]
+        store.fire_timers(86_400)
+        assert [each.id for each in admin.timers()] == ["in-30"]
+
+        ada = store.client(login=store.add_user("ada", "read,append user", "read trial"), timeout=60)
+        ada.append([event("user-1", "Named", "Ada", subject="ada")])
+        with raises(Refused, "append"):
+            ada.append([event("trial-1", "Extended", {})])
+        admin.forget("ada")
+        assert [each.is_forgotten for each in ada.with_session(admin.session_token()).read("user-1")] == [True]
+
+
 check_timers()
+check_cancellations()
+check_dev_store()
 check_typed_events()
 check_cached_states()
 check_starts_and_delays()

@@ -1,10 +1,85 @@
 // Does what sessions.py does, with the TypeScript client.
-import assert from "node:assert";
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { DevStore, event, Projection, sessionMiddleware } from "../../../client/typescript/dist/index.js";
 import { Session } from "../../../client/typescript/dist/session.js";
 
-const session = new Session();
-for (let nth = 0; nth < 12; nth++) session.add(Buffer.alloc(3000, nth), []);
-const combined = [];
-const tokens = await session.tokens(async (tokens) => Buffer.alloc(3000, 100 + combined.push(tokens)));
-assert([...combined, Buffer.concat(tokens)].every((request) => request.length <= 16 * 1024));
-for (let nth = 0; nth < 12; nth++) assert(Buffer.concat([...combined, ...tokens]).includes(nth));
+const Sqlite = createRequire(`${process.cwd()}/`)("better-sqlite3");
+const added = [event("cart-1", "Added", {})];
+
+async function checkLargeTokens() {
+  const session = new Session();
+  for (let nth = 0; nth < 12; nth++) session.add(Buffer.alloc(3000, nth), []);
+  const combined = [];
+  const tokens = await session.tokens(async (tokens) => Buffer.alloc(3000, 100 + combined.push(tokens)));
+  assert([...combined, Buffer.concat(tokens)].every((request) => request.length <= 16 * 1024));
+  for (let nth = 0; nth < 12; nth++) assert(Buffer.concat([...combined, ...tokens]).includes(nth));
+}
+
+/** Sends a request through the middleware, and returns the browser's cookies after the answer. */
+async function visit(client, cookies, route) {
+  const jar = { ...cookies };
+  const appendHeader = (_, lines) => Object.assign(jar, Object.fromEntries(lines.map((line) => line.split(/[=;]/))));
+  const response = { locals: {}, writeHead() {}, appendHeader };
+  const cookie = Object.entries(cookies).map((each) => each.join("=")).join("; ");
+  sessionMiddleware(client)({ headers: { cookie } }, response, () => {});
+  await route(response.locals.anabranch);
+  response.writeHead(200);
+  return Object.fromEntries(Object.entries(jar).filter(([, value]) => value));
+}
+
+async function checkForeignCookies(client, neighbour) {
+  const carts = new Projection(client, "carts", { connect: () => new Sqlite("sessions.db"), reset() {}, apply() {}, category: "cart" });
+  const stop = new AbortController();
+  const running = carts.run(stop.signal);
+  const append = (own) => own.append(added);
+  const read = async (own) => assert((await own.readWithCursor({ stream: "cart-1" })).events.length > 0);
+  const follow = async (own) => {
+    for await (const { events } of own.follow({ stream: "cart-1" })) if (events.length > 0) return;
+  };
+  const wait = async (own) => carts.wait(await own.sessionToken(), 60_000);
+  const routes = [
+    append, read, follow, wait, (own) => own.retention(), (own) => own.giveUp(), (own) => own.update("cart-1", () => added),
+    (own) => Promise.all([append(own), read(own), wait(own)]),
+  ];
+  const foreign = await visit(neighbour, {}, append);
+  const ours = await visit(client, {}, append);
+  for (const route of routes) {
+    for (const cookies of [foreign, { ...foreign, ...ours }]) {
+      const left = Object.keys(await visit(client, cookies, route));
+      assert(!left.some((name) => name in foreign) && (left.length > 0 || cookies === foreign), `${route} leaves ${left}`);
+    }
+  }
+  assert.deepEqual(await visit(client, { ...foreign, ...ours }, wait), ours);
+  // The first request has written one event, and three routes have written two each.
+  assert.equal((await client.readWithCursor({ stream: "cart-1" })).events.length, 7);
+  let jar = {};
+  for (const application of [client, neighbour, client, neighbour]) {
+    jar = await visit(application, jar, append);
+    assert.equal(Object.keys(jar).length, 1);
+  }
+  stop.abort();
+  await running;
+}
+
+async function checkPlainClients(client, neighbour) {
+  const { cursor } = await neighbour.readWithCursor({ stream: "cart-1" });
+  const foreign = client.withSession(await neighbour.sessionToken());
+  for (const [field, call] of [
+    ["session_token", () => foreign.append(added)],
+    ["session_token", () => foreign.readWithCursor({ stream: "cart-1" })],
+    ["cursor", () => client.readWithCursor({ stream: "cart-1", cursor })],
+  ]) {
+    await assert.rejects(call, (error) => error.name === "Invalid" && error.refusal.invalid.field === `${field}.installation`);
+  }
+}
+
+await checkLargeTokens();
+const stores = [await DevStore.start(), await DevStore.start()];
+try {
+  const clients = stores.map((store) => store.client("eu", { timeoutMs: 60_000 }));
+  await checkForeignCookies(...clients);
+  await checkPlainClients(...clients);
+} finally {
+  for (const store of stores) await store.close();
+}
