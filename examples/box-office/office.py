@@ -4,6 +4,7 @@ import json
 import os
 import sqlite3
 import threading
+import time
 from collections.abc import AsyncIterator
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -11,7 +12,8 @@ from pathlib import Path
 from uuid import uuid4
 
 from anabranch import (
-    AnabranchError, AsyncClient, Event, NewEvent, Projection, StateCache, WriteLost, cancel_timer, event, schedule,
+    AnabranchError, AsyncClient, Event, Invalid, LostEvents, NewEvent, Projection, StateCache, WriteLost, cancel_timer,
+    event, schedule,
 )
 from anabranch.asgi import SessionMiddleware
 from fastapi import FastAPI, HTTPException, Request, Response
@@ -44,33 +46,56 @@ Seat = Held | Expired | Sold
 states: StateCache[Seat] = StateCache(Expired, lambda seat, each: each.decode(Seat) or seat)
 
 
-# The read model.
+# The read model. It has a row for each event, so that it can undo those that are lost with their region.
 
 def connect() -> sqlite3.Connection:
-    return sqlite3.connect("office.db")
+    db = sqlite3.connect("office.db")
+    # In this mode, readers do not block the projection.
+    db.execute("PRAGMA journal_mode = WAL")
+    return db
 
 
 def reset(db: sqlite3.Cursor) -> None:
-    db.execute("CREATE TABLE IF NOT EXISTS seats (name TEXT PRIMARY KEY, state TEXT, buyer TEXT)")
-    db.execute("DELETE FROM seats")
+    db.execute("CREATE TABLE IF NOT EXISTS changes (seat, state, buyer, unix_ms, incarnation, shard, seq)")
+    db.execute("DELETE FROM changes")
 
 
 def apply(db: sqlite3.Cursor, each: Event) -> None:
-    db.execute("REPLACE INTO seats VALUES (?, ?, ?)", [each.stream.removeprefix("seat-"), each.type, each.json().get("buyer")])
+    if each.dot and (seat := each.decode(Seat)):
+        change = [each.stream.removeprefix("seat-"), each.type, getattr(seat, "buyer", None), each.unix_ms]
+        db.execute("INSERT INTO changes VALUES (?, ?, ?, ?, ?, ?, ?)", [*change, each.dot.incarnation, each.dot.shard, each.dot.seq])
+
+
+def undo(db: sqlite3.Cursor, lost: list[LostEvents]) -> None:
+    for each in lost:
+        dots = [each.incarnation, each.shard, each.first, each.last]
+        db.execute("DELETE FROM changes WHERE incarnation = ? AND shard = ? AND seq BETWEEN ? AND ?", dots)
+
+
+def current_seats() -> dict[str, tuple[str, str | None, float]]:
+    """Returns the state of each seat, its buyer, and the seconds that are left of a hold."""
+    with closing(connect()) as db:
+        rows = db.execute("SELECT seat, state, buyer, unix_ms, max(rowid) FROM changes GROUP BY seat").fetchall()
+    last = {seat: (state, buyer, unix_ms / 1000 + HOLD_SECONDS - time.time()) for seat, state, buyer, unix_ms, _ in rows}
+    return {seat: last.get(seat, ("Expired", None, 0)) for seat in SEATS}
 
 
 # Plumbing.
 
 others = {"us": [os.environ["US"]], "asia": [os.environ["ASIA"]]}
 client = AsyncClient([os.environ["EU"]], region="eu", fallback_regions=others)
-plan = Projection(client, "plan", connect=connect, reset=reset, apply=apply, category="seat")
+plan = Projection(client, "seats", connect=connect, reset=reset, apply=apply, undo=undo, give_up_after=3, category="seat")
 
 
 def project() -> None:
     while True:
-        with suppress(WriteLost):
+        try:
             plan.run()
-        plan.rebuild()
+        except Invalid as error:
+            # After a new `anabranch dev`, the tables belong to the old store.
+            if error.refusal.invalid.field != "cursor.installation":
+                raise
+            plan.rebuild()
 
 
 threading.Thread(target=project, daemon=True).start()
@@ -120,18 +145,27 @@ async def page() -> Response:
 @app.get("/seats")
 async def seats(request: Request) -> Response:
     session = request.state.anabranch
+    # This can change the cookies, so it comes before the answer's headers.
+    with suppress(AnabranchError):
+        await session.give_up()
+
+    def message(region: str, problem: str) -> str:
+        return f"data: {json.dumps({'region': region, 'problem': problem, 'seats': current_seats()})}\n\n"
 
     async def plans() -> AsyncIterator[str]:
+        """Yields the seats after each change, and once a second. After a problem it ends, and the browser connects again."""
         is_first = True
-        # After an error, the browser connects again.
-        with suppress(AnabranchError):
-            async for batch in session.follow(category="seat", from_end=True):
+        try:
+            async for batch in session.follow(category="seat", from_end=True, with_health=True):
+                if batch.problem:
+                    yield message("", batch.problem)
+                    return
                 if batch.events or is_first:
                     await asyncio.to_thread(plan.wait, await session.session_token())
-                    with closing(connect()) as db:
-                        rows = {name: [state, buyer] for name, state, buyer in db.execute("SELECT * FROM seats")}
-                    yield f"data: {json.dumps(dict.fromkeys(SEATS, ['Expired', None]) | rows)}\n\n"
+                yield message(batch.region, "")
                 is_first = False
+        except AnabranchError as error:
+            yield message("", str(error))
 
     return StreamingResponse(plans(), media_type="text/event-stream")
 
