@@ -5,7 +5,7 @@
 #   scripts/drill.sh [--seed N] [--apps NAME…] [--faults NAME…] [--port FIRST] [--timed]
 #
 # Needs Python 3 with pip, Node.js with npm, and target/checked/anabranch or the path of another binary in $ANABRANCH,
-# and the Rust examples (`cargo build --workspace --examples`).
+# and the Rust examples (`cargo build --workspace --examples`). scripts/postgres.sh finds or downloads PostgreSQL.
 # With a folder in $DRILL_FOLDER, the clients are installed there only once, and the logs of each run stay there.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -17,13 +17,15 @@ work=${DRILL_FOLDER:-$(mktemp -d)}
 [ -n "${DRILL_FOLDER:-}" ] || trap 'rm -rf "$work"' EXIT
 mkdir -p "$work"
 cd "$work"
+# shellcheck source=scripts/postgres.sh
+. "$root/scripts/postgres.sh"
 
 if [ ! -e installed ]; then
     # A build writes beside its sources, so it gets a copy without the results of earlier builds.
     tar -c -C "$root" --exclude={node_modules,dist,generated,src/anabranch/v1} proto client/{python,typescript} | tar -x
     python3 -m venv --without-pip venv
     PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
-        './client/python[typed]' confluent-kafka==2.16.2 kurrentdbclient==1.3.5
+        './client/python[typed]' confluent-kafka==2.16.2 kurrentdbclient==1.3.5 'psycopg[binary]==3.3.11'
     echo '{}' >package.json
     npm install --silent --no-fund --no-audit ./client/typescript
     cp "$root/jepsen/clients/drill/apps/on_typescript.mts" .

@@ -10,6 +10,7 @@ import time
 from collections import Counter
 from threading import Event
 
+import troubles
 from instance import COMMANDS, PINNED, Instance
 from judge import OUTPUTS, PARTITIONS, Loss, complaints, longest_pause
 from webhooks import Webhooks
@@ -18,6 +19,8 @@ from world import PASSWORD, REGIONS, SOON, World, eventually
 FAULTS = ["loss", "rollback", "freeze", "one_way_cut", "deployment"]
 # Longest pause of requests that need nothing of the failed region, in seconds.
 PAUSE_LIMITS = {"kill": 2, "freeze": 5}
+# Longest pause of the other users in a trouble.
+TROUBLE_LIMIT = 5
 
 
 class Drill:
@@ -27,6 +30,7 @@ class Drill:
         self.dice = random.Random(seed)
         self.instances = [Instance(world, kind, region, seed) for kind in kinds for region in REGIONS]
         self.webhooks = Webhooks(world, "pythonorder") if "python" in kinds else None
+        self.troubles = troubles.Troubles(world)
         # Home of all ledgers and topics.
         self.home = self.dice.choice(REGIONS)
         self.groups = ["billing"]
@@ -124,9 +128,13 @@ class Drill:
         is_recovered = self.dice.random() < 0.75
         began = self.mark_safe(region)
         self.cut(region)
+        has_applied = Event()
+        self.troubles.begin(successor, troubles.stranded, region, has_applied)
         self.work(self.dice.uniform(2, 6))
+        has_applied.wait(SOON)
         self.outage("kill", region, 4)
         self.losses.append(Loss(region, began, time.monotonic(), region == self.home, is_recovered))
+        self.troubles.finish()
         self.say(f"seal {region} in {successor}")
         world.insist(successor, "regions", "seal", region, operator=True)
         self.home = successor if region == self.home else self.home
@@ -168,6 +176,8 @@ class Drill:
 
     def freeze(self) -> None:
         region = self.dice.choice(REGIONS)
+        for trouble in (troubles.poison, troubles.limit):
+            self.troubles.begin(self.world.others(region)[0], trouble)
         self.outage("freeze", region, 8)
         self.world.thaw(region)
 
@@ -176,6 +186,8 @@ class Drill:
         is_mute = self.dice.random() < 0.5
         self.say(f"drop all packets {'from' if is_mute else 'to'} {region}")
         self.world.cut(region, sending=is_mute, receiving=not is_mute)
+        for trouble in (troubles.frozen, troubles.forget):
+            self.troubles.begin(self.world.others(region)[0], trouble)
         self.work(6)
         self.world.heal()
 
@@ -195,6 +207,7 @@ class Drill:
         for fault in self.dice.sample(faults, len(faults)):
             getattr(self, fault)()
             self.await_service()
+            self.troubles.finish()
             self.say("all customers are served")
         closing.set()
         eventually("all requests are answered", lambda: not any(thread.is_alive() for thread in customers))
@@ -235,6 +248,10 @@ class Drill:
                     is_timely &= not is_late
                     remark = f", which is above {PAUSE_LIMITS[fault]} s" if is_late else ""
                     print(f"{kind}: paused for {pause:.1f} s after the {fault} of {region}{remark}")
+        for name, pause in self.troubles.pauses.items():
+            is_timely &= pause <= TROUBLE_LIMIT
+            remark = f", which is above {TROUBLE_LIMIT} s" if pause > TROUBLE_LIMIT else ""
+            print(f"{name}: the other users paused for {pause:.1f} s{remark}")
         return is_timely
 
 

@@ -1,5 +1,6 @@
 """Three regions of one node each, with TLS and passwords. Their links pass through this process, so it can cut them."""
 
+import secrets
 import select
 import signal
 import socket
@@ -23,7 +24,8 @@ class World(Regions):
     """The installation of the drill. It uses 24 ports from `first` on."""
 
     def __init__(self, first: int) -> None:
-        super().__init__("drill", first, "kafka", dict.fromkeys(REGIONS, 1), settings="", folder=".")
+        super().__init__("drill", first, "kafka", dict.fromkeys(REGIONS, 1), settings='master-key-file = "master.key"', folder=".")
+        Path("master.key").write_text(secrets.token_hex(32))
         self.tuning = self.tuning.replace('"error"', '"info"')
         # Regions that start without data, and wait to be admitted.
         self.guests: set[str] = set()
@@ -108,6 +110,7 @@ class World(Regions):
 
     def add_users(self) -> None:
         self.must("eu", "access", "allow", "apps", "read,append,consume", "*")
+        self.must("eu", "access", "allow", "apps", "read", "$forgotten")
         self.must("eu", "access", "assign", USER, "apps")
         self.must("eu", "access", "password", USER, input=PASSWORD)
         self.must("eu", "access", "assign", "root", "admins")
