@@ -9,6 +9,13 @@ import sys
 from anabranch import Client, Event, Projection
 
 
+def connect() -> sqlite3.Connection:
+    connection = sqlite3.connect(path)
+    # With WAL, a slow query does not hold the projection up.
+    connection.execute("PRAGMA journal_mode = WAL")
+    return connection
+
+
 def reset(db: sqlite3.Cursor) -> None:
     db.execute("DROP TABLE IF EXISTS balances")
     db.execute("CREATE TABLE balances (account TEXT PRIMARY KEY, balance INTEGER NOT NULL)")
@@ -23,6 +30,6 @@ def apply(db: sqlite3.Cursor, event: Event) -> None:
 
 path, *endpoints = sys.argv[1:]
 Projection(
-    Client(endpoints), "balances", connect=lambda: sqlite3.connect(path), reset=reset, apply=apply,
+    Client(endpoints), "balances", connect=connect, reset=reset, apply=apply,
     category="account", types=["Deposited"],
 ).run()

@@ -10,6 +10,7 @@ from ._errors import (
 )
 from ._event_types import event_type
 from ._projection import AggregateProjection, Projection
+from ._projection_status import ProjectionProblem, ProjectionStatus
 from ._query import Condition, EventQuery, QueryItem
 from ._states import StateCache
 from ._timers import cancel_timer, cancel_timers, schedule
@@ -29,8 +30,8 @@ __all__ = [
     "Batch", "Behind", "ChangePage", "Classes", "Client", "Comparison", "Condition", "ConditionFailed", "Conflict",
     "Conflicts", "Delivery", "Dot", "Erasure", "Event", "EventQuery", "EventRun", "Expected", "Forgotten",
     "FoundConflict", "GivenUp", "GroupRefused", "HomedCategory", "Invalid", "Login", "LostEvents", "NewEvent",
-    "NoDefinition", "Order", "Park", "Placeholder", "Policy", "Projection", "QueryItem", "Refused", "RegionsShort",
-    "ResidencyRule", "RetentionRule", "RetryAfter", "RetryKey", "Standing", "StateCache", "Timer", "TimerRefused",
-    "Tls", "Transaction", "Unavailable", "Unknown", "Withheld", "WriteLost", "cancel_timer", "cancel_timers", "event",
-    "event_type", "schedule",
+    "NoDefinition", "Order", "Park", "Placeholder", "Policy", "Projection", "ProjectionProblem", "ProjectionStatus",
+    "QueryItem", "Refused", "RegionsShort", "ResidencyRule", "RetentionRule", "RetryAfter", "RetryKey", "Standing",
+    "StateCache", "Timer", "TimerRefused", "Tls", "Transaction", "Unavailable", "Unknown", "Withheld", "WriteLost",
+    "cancel_timer", "cancel_timers", "event", "event_type", "schedule",
 ]

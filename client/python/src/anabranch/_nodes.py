@@ -18,6 +18,7 @@ from .v1.residency_pb2_grpc import ResidencyStub
 from .v1.retention_pb2_grpc import RetentionStub
 from .v1.timers_pb2_grpc import TimersStub
 from .v1.transactions_pb2_grpc import TransactionsStub
+from .v1.workers_pb2_grpc import WorkersStub
 
 OPTIONS = [
     ("grpc.max_receive_message_length", 64 << 20),
@@ -55,6 +56,7 @@ class Node:
         self.conflicts = ConflictsStub(self.channel)
         self.residency = ResidencyStub(self.channel)
         self.retention = RetentionStub(self.channel)
+        self.workers = WorkersStub(self.channel)
         stubs = [each for each in vars(self).values() if each is not self.channel]
         # gRPC's own credentials for calls would start a thread for each call.
         for stub in stubs if login else ():

@@ -1,205 +1,117 @@
-"""Read models in SQLite or PostgreSQL, whose cursor changes in the same transaction as their tables.
-
-A transaction first moves the cursor, on the condition that it is still in its old place. That makes any number of
-copies safe, and also a commit whose outcome was unknown.
-"""
-import base64
-import inspect
+"""Read models in SQLite or PostgreSQL, whose cursor changes in the same transaction as their tables."""
 import re
 import threading
-import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
-from typing import Any, Generic, TypeVar
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
 
 from ._asyncio import AsyncClient
 from ._client import _OMITTED, Client, _selection
-from ._dots import Dot
-from ._errors import Behind, Unavailable
+from ._dots import LostEvents
+from ._projection_aggregates import AggregateCopy
+from ._projection_copy import Copy, Tables, rebuild
+from ._projection_events import EventCopy, EventOptions, OnError
+from ._projection_rows import Rows
+from ._projection_status import Monitor, ProjectionStatus
+from ._projection_wait import includes_aggregates, includes_events, wait
 from ._query import texts
 from ._types import Aggregate, Event, Order
-from ._waits import finish
-from .v1.aggregates_pb2 import ChangesRequest
-
-_TABLE = "CREATE TABLE IF NOT EXISTS anabranch_cursors (name TEXT PRIMARY KEY, cursor TEXT NOT NULL)"
-# Most events in one look at those that wait.
-_WAITING_MAX = 1000
-# Time after which a cursor is saved although it has passed no selected event.
-_SAVE_IDLE = 10
-# Pause of a copy that another one has overtaken.
-_STAND_BY = 1
-# Longest wait for a changed aggregate, and most aggregates in one transaction.
-_POLL = 1
-_PAGE = 1000
-
-T = TypeVar("T")
 
 
-class _Tables(ABC, Generic[T]):
-    """Tables with their cursor. `T` is what `apply` gets."""
-
-    def __init__(
-        self, client: Client | AsyncClient, name: str, connect: Callable[[], Any], reset: Callable[[Any], object],
-        apply: Callable[[Any, T], object],
-    ) -> None:
-        # The name and the cursors stand in statements, because each driver marks parameters in its own way.
-        if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9_.-]{1,100}", name):
-            raise ValueError(f"name must have 1 to 100 letters, digits, '-', '_' or '.', not {name!r}")
-        for role, function in [("connect", connect), ("reset", reset), ("apply", apply)]:
-            if not callable(function):
-                raise TypeError(f"{role} must be a function, not {function!r}")
-        if hasattr(connect, "commit"):
+class _Projection(ABC):
+    def __init__(self, tables: Tables) -> None:
+        for role, name in [("name", tables.rows.name), ("replaces", tables.replaces)]:
+            is_valid = isinstance(name, str) and re.fullmatch(r"[A-Za-z0-9_.-]{1,100}", name)
+            if not is_valid and (role, name) != ("replaces", None):
+                raise ValueError(f"{role} must have 1 to 100 letters, digits, '-', '_' or '.', not {name!r}")
+        if tables.replaces == tables.rows.name:
+            raise ValueError("a projection cannot replace itself; give the new one another name and other tables")
+        _check_functions(connect=tables.connect, reset=tables.reset)
+        _check_optional_functions(switch=tables.switch)
+        if hasattr(tables.connect, "commit"):
             raise TypeError("connect must be a function that opens a connection, not a connection")
-        self._client = client._blocking if isinstance(client, AsyncClient) else client
-        self._name = name
-        self._connect = connect
-        self._reset = reset
-        self._apply = apply
-        self._is_prepared = False
+        if tables.switch and not tables.replaces:
+            raise ValueError("switch needs `replaces`, the name of the old projection")
+        self._tables = tables
+        self._monitor = Monitor(tables.rows.name)
 
     def run(self, stop: threading.Event | None = None) -> None:
-        """Applies changes until `stop` is set. Raises the errors of `apply`, the database and the store."""
-        stop = stop or threading.Event()
-        with closing(self._open()) as connection:
-            while not stop.is_set():
-                self._follow(connection, stop)
-                stop.wait(_STAND_BY)
+        """Applies changes until `stop` is set, or until another projection replaces this one.
+
+        It waits while the database or the store is busy or away. It raises their other errors, and those of your
+        functions.
+        """
+        self._monitor = monitor = Monitor(self._tables.rows.name)
+        self._copy(monitor, stop or threading.Event()).run()
 
     def rebuild(self) -> None:
-        """Empties the tables. A projection that runs then fills them again."""
-        with closing(self._open()) as connection:
-            self._prepare(connection, "DO UPDATE SET cursor = ''")
+        """Empties the tables, and deletes the dead letters. A projection that runs then fills the tables again."""
+        rebuild(self._tables)
+
+    def status(self) -> ProjectionStatus:
+        """Returns the lag, the problem and the number of dead letters, as the last call of `run` sees them."""
+        return self._monitor.status()
 
     @abstractmethod
-    def _follow(self, connection: Any, stop: threading.Event) -> None:
-        """Applies changes until another copy or a rebuild moves the cursor."""
-
-    def _wait(self, token: bytes, timeout: float, has_token: Callable[[Client, str], bool]) -> None:
-        """Calls `has_token` with a client of the session and the saved cursor, until it returns true."""
-        if not isinstance(token, bytes):
-            raise TypeError(f"token must be the bytes of `session_token()`, not {type(token).__name__}")
-        if not token:
-            return
-        client = self._client.with_session(token)
-        deadline = time.monotonic() + timeout
-        pause = 0.002
-        with closing(self._open()) as connection:
-            while not has_token(client, self._saved(connection)):
-                if time.monotonic() >= deadline:
-                    raise Behind(f"projection {self._name} has not caught up with the session in {timeout} s")
-                time.sleep(pause)
-                pause = min(pause * 2, 0.2)
-
-    def _open(self) -> Any:
-        connection = self._connect()
-        if self._is_prepared:
-            return connection
-        try:
-            try:
-                _query(connection, _TABLE)
-            except Exception:
-                # In PostgreSQL, this fails if another copy creates the table at the same time.
-                connection.rollback()
-                _query(connection, _TABLE)
-            self._prepare(connection, "DO NOTHING")
-        except BaseException:
-            connection.close()
-            raise
-        self._is_prepared = True
-        return connection
-
-    def _prepare(self, connection: Any, on_conflict: str) -> None:
-        """Resets the tables if the projection's row is new, or if `on_conflict` changes it."""
-        with _transaction(connection) as db:
-            db.execute(f"INSERT INTO anabranch_cursors VALUES ('{self._name}', '') ON CONFLICT (name) {on_conflict}")
-            if db.rowcount == 1:
-                _check_done(self._reset(db))
-
-    def _commit(self, connection: Any, old: str, new: str, changes: Sequence[T], reset: bool = False) -> bool:
-        """Returns false, and changes nothing, if the cursor is not at `old`."""
-        with _transaction(connection) as db:
-            db.execute(f"UPDATE anabranch_cursors SET cursor = '{new}' WHERE name = '{self._name}' AND cursor = '{old}'")
-            if db.rowcount != 1:
-                return False
-            if reset:
-                _check_done(self._reset(db))
-            for each in changes:
-                _check_done(self._apply(db, each))
-        return True
-
-    def _saved(self, connection: Any) -> str:
-        row = _query(connection, f"SELECT cursor FROM anabranch_cursors WHERE name = '{self._name}'")
-        if row is None:
-            self._is_prepared = False
-            raise LookupError(f"anabranch_cursors has lost the row of {self._name}; start the projection again")
-        saved = row["cursor"] if isinstance(row, dict) else row[0]
-        # A database with the encoding SQL_ASCII gives bytes.
-        return saved.decode() if isinstance(saved, bytes) else saved
+    def _copy(self, monitor: Monitor, stop: threading.Event) -> Copy: ...
 
 
-class Projection(_Tables[Event]):
-    """Keeps tables up to date. Each event changes them exactly once.
+class Projection(_Projection):
+    """Keeps tables up to date. Each event changes them exactly once (docs/develop/read-models.md).
 
-    `connect` opens a new connection of `sqlite3` or `psycopg`. `reset(db)` makes the tables exist and be empty, at the
-    first start and in a rebuild. `apply(db, event)` changes them by one event. Both get a cursor of the database, within
-    a transaction that they must not end. The other options are those of `Client.follow`.
+    `connect` opens a connection of `sqlite3` or `psycopg`, or is a pool's `connection`. The other functions get a cursor
+    of the database, within a transaction that they must not end:
+
+    - `reset(db)` makes the tables exist and be empty, at the first start and in a rebuild.
+    - `apply(db, event)` changes them by one event. If it fails, `on_error` ends `run`, skips the event, or parks it in
+      the table anabranch_dead_letters.
+    - `undo(db, lost)` removes the effects of lost events. With `give_up_after`, it also gets the events that the region
+      has lacked for so many seconds.
+    - `forget(db, subject)` erases the data of a forgotten subject.
+    - `switch(db)` runs once, when this projection has caught up and takes over from the one that it `replaces`.
+
+    The other options are those of `Client.follow`.
     """
 
     def __init__(
         self, client: Client | AsyncClient, name: str, *, connect: Callable[[], Any], reset: Callable[[Any], object],
         apply: Callable[[Any, Event], object], category: str = _OMITTED, types: Sequence[str] = (),
-        order: Order = "regional", upcast: bool = False,
+        order: Order = "regional", upcast: bool = False, on_error: OnError = "stop",
+        undo: Callable[[Any, list[LostEvents]], object] | None = None, give_up_after: float | None = None,
+        forget: Callable[[Any, str], object] | None = None, replaces: str | None = None,
+        switch: Callable[[Any], object] | None = None,
     ) -> None:
-        super().__init__(client, name, connect, reset, apply)
+        _check_functions(apply=apply)
+        _check_optional_functions(undo=undo, forget=forget)
+        if on_error not in ("stop", "skip", "park"):
+            raise ValueError(f'on_error must be "stop", "skip" or "park", not {on_error!r}')
+        if give_up_after is not None and (type(give_up_after) not in (int, float) or not give_up_after >= 0):
+            raise ValueError(f"give_up_after must be 0 or more seconds, not {give_up_after!r}")
+        if give_up_after is not None and not undo:
+            raise ValueError("give_up_after needs `undo`, which removes the effects of the events")
         types = texts("types", types)
         self._request = _selection(_OMITTED, category, types, order)
         self._request.upcast = upcast
-        self._selection: dict[str, Any] = {"category": category, "types": types, "order": order, "upcast": upcast}
+        rows = Rows(name, forgets=forget is not None)
+        super().__init__(Tables(_blocking(client), rows, self._request.category, connect, reset, replaces, switch))
+        selection = {"category": category, "types": types, "order": order, "upcast": upcast}
+        self._options = EventOptions(selection, apply, on_error, undo, give_up_after, forget)
 
     def wait(self, token: bytes, timeout: float = 10) -> None:
         """Returns once the tables have all events of a session token. The projection may run in another process.
 
-        It also waits for other events that the region holds already. Raises `Behind` after `timeout`.
+        It only reads. After `timeout` it raises `Behind`, or `Unavailable` if the store could not tell.
         """
-        if self._selection["order"] == "global":
+        if self._options.selection["order"] == "global":
             raise ValueError("only a projection in regional order can be awaited")
-        wanted: set[Dot | None] | None = None
+        wait(self._tables, partial(includes_events, self._request), token, timeout)
 
-        def has_token(client: Client, saved: str) -> bool:
-            nonlocal wanted
-            waiting = self._waiting(client, saved)
-            if len(waiting) < _WAITING_MAX:
-                wanted = waiting if wanted is None else wanted & waiting
-            return wanted == set()
-
-        self._wait(token, timeout, has_token)
-
-    def _waiting(self, client: Client, saved: str) -> set[Dot | None]:
-        request = type(self._request)(max_events=_WAITING_MAX, cursor=_decoded(saved))
-        request.MergeFrom(self._request)
-        return {each.dot for each in client._read(request, False)}
-
-    def _follow(self, connection: Any, stop: threading.Event) -> None:
-        saved = self._saved(connection)
-        saved_at = time.monotonic()
-        # A session of its own keeps lost events from outlasting a rebuild. With health, batches also come in an outage.
-        client = self._client.with_session()
-        batches = client.follow(**self._selection, cursor=_decoded(saved), payloads_required=True, with_health=True)
-        with closing(batches):
-            for batch in batches:
-                cursor = base64.b64encode(batch.cursor).decode()
-                if batch.events or (cursor != saved and time.monotonic() - saved_at >= _SAVE_IDLE):
-                    if not self._commit(connection, saved, cursor, batch.events):
-                        return
-                    saved, saved_at = cursor, time.monotonic()
-                elif self._saved(connection) != saved:
-                    return
-                if stop.is_set():
-                    return
+    def _copy(self, monitor: Monitor, stop: threading.Event) -> Copy:
+        return EventCopy(self._tables, self._options, monitor, stop)
 
 
-class AggregateProjection(_Tables[Aggregate]):
+class AggregateProjection(_Projection):
     """Keeps tables equal to the aggregates of a category.
 
     The options are those of `Projection`, but `apply(db, aggregate)` gets each aggregate that may have changed. It must
@@ -209,78 +121,32 @@ class AggregateProjection(_Tables[Aggregate]):
 
     def __init__(
         self, client: Client | AsyncClient, name: str, *, category: str, connect: Callable[[], Any],
-        reset: Callable[[Any], object], apply: Callable[[Any, Aggregate], object],
+        reset: Callable[[Any], object], apply: Callable[[Any, Aggregate], object], replaces: str | None = None,
+        switch: Callable[[Any], object] | None = None,
     ) -> None:
-        super().__init__(client, name, connect, reset, apply)
+        _check_functions(apply=apply)
         if not isinstance(category, str):
             raise TypeError(f"category must be a text, not {category!r}")
-        self._category = category
+        super().__init__(Tables(_blocking(client), Rows(name), category, connect, reset, replaces, switch))
+        self._apply = apply
 
     def wait(self, token: bytes, timeout: float = 10) -> None:
-        """Returns once the tables have all events of a session token. Raises `Behind` after `timeout`."""
+        """Returns once the tables have all events of a session token, as `Projection.wait` does."""
+        wait(self._tables, partial(includes_aggregates, self._tables.category), token, timeout)
 
-        def has_token(client: Client, saved: str) -> bool:
-            request = ChangesRequest(category=self._category, cursor=_decoded(saved), limit=1)
-            page, _ = finish(client._calls.ask(lambda node: node.aggregates.Changes, request))
-            return bool(page.includes_session)
-
-        self._wait(token, timeout, has_token)
-
-    def _follow(self, connection: Any, stop: threading.Event) -> None:
-        saved = self._saved(connection)
-        saved_at = time.monotonic()
-        after = _decoded(saved) or b""
-        while not stop.is_set():
-            try:
-                page = self._client.changes(self._category, after, limit=_PAGE, wait=_POLL)
-            except Unavailable as error:
-                if error.reason != "not_caught_up":
-                    return
-                after = b""
-                continue
-            after = page.cursor
-            cursor = base64.b64encode(after).decode()
-            if page.aggregates or page.reset or (cursor != saved and time.monotonic() - saved_at >= _SAVE_IDLE):
-                if not self._commit(connection, saved, cursor, page.aggregates, page.reset and bool(saved)):
-                    return
-                saved, saved_at = cursor, time.monotonic()
-            elif self._saved(connection) != saved:
-                return
+    def _copy(self, monitor: Monitor, stop: threading.Event) -> Copy:
+        return AggregateCopy(self._tables, self._apply, monitor, stop)
 
 
-def _decoded(saved: str) -> bytes | None:
-    """Decodes a saved cursor. Text that passes is safe in a statement."""
-    return base64.b64decode(saved, validate=True) or None
+def _blocking(client: Client | AsyncClient) -> Client:
+    return client._blocking if isinstance(client, AsyncClient) else client
 
 
-def _query(connection: Any, sql: str) -> Any:
-    """Returns the first row, if there is one, and leaves no transaction open."""
-    with closing(connection.cursor()) as db:
-        db.execute(sql)
-        row = db.fetchone() if db.description else None
-    connection.commit()
-    return row
+def _check_functions(**functions: object) -> None:
+    for role, function in functions.items():
+        if not callable(function):
+            raise TypeError(f"{role} must be a function, not {function!r}")
 
 
-@contextmanager
-def _transaction(connection: Any) -> Iterator[Any]:
-    """After an error, the caller closes the connection, which rolls the transaction back."""
-    with closing(connection.cursor()) as db:
-        # This begins a transaction in every mode of sqlite3. PostgreSQL refuses it with autocommit.
-        db.execute("SAVEPOINT anabranch")
-        yield db
-        try:
-            db.execute("RELEASE anabranch")
-        except Exception as error:
-            raise RuntimeError(
-                f"the projection's transaction has failed: {error}. If `apply` or `reset` commits, as `executescript`"
-                " does, remove that and rebuild"
-            ) from error
-    connection.commit()
-
-
-def _check_done(result: object) -> None:
-    if inspect.iscoroutine(result):
-        result.close()
-    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise TypeError("`apply` and `reset` must be plain functions, without `async` or `yield`")
+def _check_optional_functions(**functions: object) -> None:
+    _check_functions(**{role: function for role, function in functions.items() if function is not None})
