@@ -8,7 +8,9 @@ const run = (command) => execSync(command, { stdio: "inherit" });
 if (!existsSync("node_modules/typescript")) run("npm ci --prefix . --include=dev --ignore-scripts --no-audit");
 for (const folder of ["dist", "src/generated"]) rmSync(folder, { recursive: true, force: true });
 
-const services = ["aggregates", "cluster", "groups", "classes", "conflicts", "residency", "retention", "timers", "transactions"];
+const services = [
+  "aggregates", "cluster", "groups", "classes", "conflicts", "residency", "retention", "timers", "transactions", "workers",
+];
 const files = services.map((name) => `anabranch/v1/${name}.proto`);
 // These options must match those in src/nodes.ts.
 run(

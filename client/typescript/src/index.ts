@@ -5,7 +5,10 @@ export type { ConflictOptions, Conflicts, EventRun, FoundConflict, Policy } from
 export type { Connection, PostgresConnection, SqliteConnection } from "./database.js";
 export * from "./errors.js";
 export { type CookieOptions, sessionMiddleware } from "./middleware.js";
-export { AggregateProjection, type AggregateProjectionOptions, Projection, type ProjectionOptions } from "./projection.js";
+export {
+  AggregateProjection, type AggregateProjectionOptions, Projection, type ProjectionOptions, type ProjectionProblem,
+  type ProjectionStatus,
+} from "./projection.js";
 export { StateCache } from "./states.js";
 export { DevStore, type DevStoreOptions } from "./testing.js";
 export { cancelTimer, cancelTimers, type Due, schedule, type Timer } from "./timers.js";

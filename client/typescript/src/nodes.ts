@@ -12,6 +12,7 @@ import type { ResidencyDefinition } from "./generated/anabranch/v1/Residency.js"
 import type { RetentionDefinition } from "./generated/anabranch/v1/Retention.js";
 import type { TimersDefinition } from "./generated/anabranch/v1/Timers.js";
 import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
+import type { WorkersDefinition } from "./generated/anabranch/v1/Workers.js";
 import { schema } from "./generated/schema.js";
 import type { Status__Output as Status } from "./generated/Status.js";
 import type { ClientOptions, Login } from "./types.js";
@@ -34,6 +35,7 @@ export const Classes = proto["anabranch.v1.Classes"] as unknown as ClassesDefini
 export const Conflicts = proto["anabranch.v1.Conflicts"] as unknown as ConflictsDefinition;
 export const Residency = proto["anabranch.v1.Residency"] as unknown as ResidencyDefinition;
 export const Retention = proto["anabranch.v1.Retention"] as unknown as RetentionDefinition;
+export const Workers = proto["anabranch.v1.Workers"] as unknown as WorkersDefinition;
 export type Method<Request, Answer> = MethodDefinition<Request, never, unknown, Answer>;
 
 /** Nodes of release 0.3.0 have no `Invalid.withheld`, and put its facts into this text. */
