@@ -25,23 +25,8 @@ tar -c --exclude={node_modules,dist,generated,src/anabranch/v1} proto client jep
 cd "$work"
 mkdir python typescript
 
-# Downloads PostgreSQL, and the libraries for it that this machine lacks.
-download_postgres() {
-    local packages=(postgresql-15 postgresql-client-15)
-    mapfile -t -O 2 packages < <(apt-get install --simulate --no-install-recommends postgresql-15 | awk '/^Inst lib/ { print $2 }')
-    apt-get download -qq -o APT::Sandbox::User=root "${packages[@]}"
-}
-
-export POSTGRES=${POSTGRES:-/usr/lib/postgresql/15/bin}
-if [ ! -x "$POSTGRES/postgres" ]; then
-    # Without a list of packages, there is nothing to download.
-    download_postgres 2>/dev/null || { apt-get update -qq && download_postgres; }
-    for package in ./*.deb; do dpkg-deb --extract "$package" postgres; done
-    # PostgreSQL may run as another user.
-    chmod a+x "$work"
-    POSTGRES=$work/postgres/usr/lib/postgresql/15/bin
-    export LD_LIBRARY_PATH=$work/postgres/usr/lib/$HOSTTYPE-linux-gnu:$work/postgres/lib/$HOSTTYPE-linux-gnu
-fi
+# shellcheck source=scripts/postgres.sh
+. "$ANABRANCH_CHECKOUT/scripts/postgres.sh"
 
 # Prints the code blocks of one language in a page.
 code() {
@@ -67,7 +52,7 @@ check_python() {
     # Unlike a flag, the variable also reaches the environment of the build.
     PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
         '../client/python[eventsourcing,typed]' eventsourcing==9.5.6 \
-        fastapi==0.170.10 uvicorn==0.58.0 'psycopg[binary]==3.3.11' standardwebhooks==1.4.2
+        fastapi==0.170.10 uvicorn==0.58.0 'psycopg[binary]==3.3.11' psycopg-pool==3.3.4 standardwebhooks==1.4.2
     code python ../client/python/README.md >readme.py
     code python "$guides/web-applications.md" >web_shop.py
     code python "$guides/webhooks.md" >billing.py
@@ -106,7 +91,7 @@ wait $typescript || failed=1
 wait $rust || failed=1
 tail -n +1 rust.log python.log typescript.log
 
-python3 -u jepsen/clients/cases/tables.py 21200 python/venv/bin/python typescript >tables.log 2>&1 &
+python/venv/bin/python -u jepsen/clients/cases/tables.py 21200 typescript >tables.log 2>&1 &
 tables=$!
 
 # Each of these runs nine nodes, so they take turns.

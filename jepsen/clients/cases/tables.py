@@ -1,8 +1,9 @@
 """Runs the manual's page on SQL with TLS and log-in, through crashes, a partition and the failure of a region.
 
-    tables.py PORT PYTHON PROJECT
+    PYTHON tables.py PORT PROJECT [troubles]
 
 `aggregate sync` keeps tables in PostgreSQL. The interpreter PYTHON, and Node.js in the folder PROJECT, keep copies in SQLite.
+Then the same nodes and database serve projection_troubles.py. With `troubles`, only that runs.
 """
 import json
 import os
@@ -20,6 +21,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from cluster import BINARY, SOON, Regions, eventually
+from projection_troubles import check_troubles
 
 HERE = Path(__file__).resolve().parent
 ROOT = Path(os.environ.get("ANABRANCH_CHECKOUT", HERE.parents[2]))
@@ -135,7 +137,7 @@ class Drill:
             eventually(f"copy {nth} {what}", lambda rows=rows: rows() == self.store.rows(region), pause=0.3)
         print(f"ok  each copy {what}", flush=True)
 
-    def run(self, python, project):
+    def run(self, project):
         store, database = self.store, self.database
         store.must("eu", "access", "allow", "shop", "read,append,declare", "*")
         for category in ["budget", "order"]:
@@ -145,7 +147,6 @@ class Drill:
             store.must("eu", "access", "assign", user, user, "--regions=2")
         for region in store.ports:
             database.ask("postgres", f"CREATE DATABASE {region}")
-        eventually("the newest format is in use", lambda: store.anabranch("eu", "upgrade", "finalize").returncode == 0)
         *before, last = block("sh").splitlines()
         subprocess.run(["sh", "-ec", "\n".join(before)], cwd=ROOT, env=self.environment("eu", "shop"), check=True, stdout=subprocess.DEVNULL)
         first = self.start(last.split(), self.environment("eu"))
@@ -154,7 +155,7 @@ class Drill:
         assert first.wait(SOON) == 0
         self.refusals()
         regions = [store.url("eu"), store.url("us")]
-        self.start([python, HERE / "budgets.py", *regions], self.environment("eu"))
+        self.start([sys.executable, HERE / "budgets.py", *regions], self.environment("eu"))
         shutil.copy(HERE / "budgets.mjs", project)
         self.start(["node", project / "budgets.mjs", *regions], self.environment("eu"))
         self.crashes()
@@ -250,22 +251,26 @@ class Drill:
         print("ok  a value that jsonb refuses stops only its row")
 
 
-def main(port, python, project):
+def main(port, project, part=None):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    python, project = Path(python).absolute(), Path(project).absolute()
+    project = Path(project).absolute()
     with ExitStack() as stack:
         os.chdir(stack.enter_context(TemporaryDirectory()))
         store = stack.enter_context(Store(int(port)))
         store.start("eu", "us")
+        eventually("the newest format is in use", lambda: store.anabranch("eu", "upgrade", "finalize").returncode == 0)
         database = Database(stack.enter_context(TemporaryDirectory()), int(port) + 8)
         database.start()
         stack.callback(database.stop)
         try:
-            Drill(store, database, stack).run(python, project)
+            with ExitStack() as processes:
+                if part != "troubles":
+                    Drill(store, database, processes).run(project)
         except BaseException:
             with suppress(OSError):
                 print(Path("sync.log").read_text())
             raise
+        check_troubles(store, database, project)
 
 
 main(*sys.argv[1:])

@@ -1,0 +1,338 @@
+"""Checks that a projection in Python or TypeScript never sticks in silence, with TLS and log-in. tables.py runs it.
+
+The checks mostly wait, so they run at the same time. The last one kills the regions, and removes eu.
+"""
+import base64
+import json
+import shutil
+import signal
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import grpc
+from anabranch.v1.events_pb2 import ReadRequest, ReadResponse
+from cluster import SOON, eventually
+from projection_bench import HERE, Bench, Model
+
+LANGUAGES = ["python", "typescript"]
+KINDS = ["sqlite", "postgres"]
+
+
+def wait_only_reads_and_keeps_its_limit(bench: Bench, kind: str) -> None:
+    tables = bench.tables(kind)
+    as_reader = {} if tables.is_sqlite else {"database": tables.url.replace("shop:secret", "reader:secret")}
+    if as_reader:
+        tables.ask(f"GRANT USAGE ON SCHEMA {tables.name} TO reader")
+        tables.ask(f"ALTER DEFAULT PRIVILEGES IN SCHEMA {tables.name} GRANT SELECT ON TABLES TO reader")
+    reader = bench.model(tables, "a", read_only=True, **as_reader)
+    token = bench.append("one")
+    reader.fails("wait", token, 0.2, error="Behind")
+    writer = bench.model(tables, "a").started()
+    reader.do("wait", token, SOON)
+    assert tables.notes(writer.name) == ["one"]
+    writer.do("stop")
+    with tables.locked():
+        began = time.monotonic()
+        reader.fails("wait", token, 0.5, error="Behind")
+        assert time.monotonic() - began < 10
+    for pool in ["connection", "getconn"] * (not tables.is_sqlite):
+        pooled = bench.model(tables, "a", pool=pool)
+        for _ in range(3):
+            pooled.do("wait", token, SOON)
+    reader.fails("wait", bench.append("two"), 0.2, error="Behind")
+    reader.do("wait", token, SOON)  # Later events do not matter.
+
+
+def an_error_names_its_event_and_can_be_skipped_or_parked(bench: Bench, kind: str) -> None:
+    tables, stream = bench.tables(kind), f"{bench.category}-Bad"
+    bench.append("before")
+    bench.append("secret", type="Bad")
+    bench.append("private", type="Bad", subject=f"{bench.category}.p")
+    bench.append("sql", type="BadSql")
+    bench.append("locked", type="Locked")
+    bench.append("after")
+    dot = json.loads(bench.must("read", "--stream", stream, "--json", "--limit=1"))["dot"]
+
+    stopping = bench.model(tables, "stop").started()
+    failure = stopping.fails("join", error="ZeroDivisionError", saying=f"Bad at revision 0 of {stream} ({dot})")
+    assert failure["stream"] == stream and "skip or park" in failure["text"], failure
+    status = stopping.do("status")
+    assert status["stream"] == stream and status["lag"] > 0 and "secret" not in status["reason"], status
+    worker = eventually("the last report arrives", lambda: (seen := bench.reported(stopping)) and seen.problem.reason and seen)
+    assert (worker.problem.reason, worker.problem.stream, worker.problem.type) == (status["reason"], stream, "Bad"), worker
+    assert worker.category == bench.category and dot.endswith(f":{worker.problem.dot.seq}") and worker.lag_ms > 0, worker
+
+    skipping, parking = (bench.model(tables, name, on_error=name).started() for name in ["skip", "park"])
+    for model, dead in [(skipping, 0), (parking, 3)]:
+        model.has("before", "locked", "after")
+        model.is_well(dead)
+    letters = tables.ask("SELECT * FROM anabranch_dead_letters ORDER BY type, revision")
+    assert letters[0] == (parking.name, dot, stream, 0, "Bad", "ZeroDivisionError: secret isn't 100%? ?"), letters
+    assert [each[4] for each in letters] == ["Bad", "Bad", "BadSql"] and letters[1][5] == "ZeroDivisionError", letters
+    eventually("the dead letters are reported", lambda: (seen := bench.reported(parking)) and seen.parked == 3)
+    parking.do("stop")
+    eventually("a stopped copy leaves", lambda: not bench.reported(parking))
+    parking.do("rebuild")
+    assert tables.ask("SELECT * FROM anabranch_dead_letters") == []
+
+
+def a_busy_database_is_shown_and_retried(bench: Bench, kind: str) -> None:
+    tables = bench.tables(kind)
+    model = bench.model(tables, "a", on_error="skip").started()
+    bench.append("one")
+    model.has("one")
+    with tables.locked():
+        bench.append("two")
+        model.shows("the database is busy")
+        eventually("the problem is reported", lambda: (seen := bench.reported(model)) and "busy" in seen.problem.reason)
+    model.has("one", "two")
+    model.is_well()
+    assert bench.log.read_text().count("the database is busy") == 1
+    if not tables.is_sqlite:
+        assert tables.ask(f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{tables.name}'")
+        bench.append("three")
+        model.has("one", "two", "three")
+
+
+def a_frozen_copy_is_replaced(bench: Bench, kind: str) -> None:
+    tables = bench.tables(kind)
+    frozen = bench.model(tables, "a", freezes=True, process=bench.spawn(bench.urls["eu"])).started()
+    frozen.has()
+    bench.append("one", type="Freezing")
+    eventually("the copy freezes", lambda: ") T " in Path(f"/proc/{frozen.process.pid}/stat").read_text())
+    other = bench.model(tables, "a").started()
+    other.has("one")
+    other.do("stop")
+    frozen.process.send_signal(signal.SIGCONT)
+    bench.append("two")
+    frozen.has("one", "two")
+    frozen.is_well()
+
+
+def slow_functions_get_more_time(bench: Bench, kind: str) -> None:
+    tables = bench.tables(kind)
+    bench.append("one", type="Slow")
+    model = bench.model(tables, "a", on_error="park").started()
+    rebuilt = bench.model(bench.tables(kind), "b", reset_takes=3.5)
+    rebuilt.do("rebuild")
+    rebuilt.has()
+    model.has("one")
+    model.is_well()
+
+
+def a_new_projection_replaces_the_old_one(bench: Bench, kind: str) -> None:
+    tables = bench.tables(kind)
+    bench.append("one", "two")
+    old = bench.model(tables, "v1").started()
+    old.has("one", "two")
+    copies = [bench.model(tables, "v2", "switch", replaces=old.name).started() for _ in range(2)]
+    new = copies[0]
+    old.do("join")
+    old.do("wait", bench.append("three"), SOON)
+    assert (tables.notes(old.name), tables.notes(new.name)) == (["one", "two"], ["one", "three", "two"])
+    old.fails("rebuild", saying=f"replaced by {new.name}")
+    bench.model(tables, "rival", replaces=old.name).started().fails("join", saying=f"replaced by {new.name}")
+    for each in copies:
+        each.is_well()
+    assert tables.notes("switches") == [f"{new.name} with 2"]
+    bench.append("other", type="Other")
+    narrow = bench.model(tables, "v3", replaces=new.name, types=["Noted"]).started()
+    new.do("join")
+    narrow.do("stop")
+    old.fails("wait", bench.append("four"), SOON, error="Invalid", saying=f"replaced by {narrow.name}")
+
+
+def aggregates_switch_and_name_their_errors(bench: Bench, kind: str) -> None:
+    tables = bench.tables(kind)
+    bench.client.define({"category": bench.category, "version": 1, "fields": {"n": "pn-counter"}})
+    add = partial(bench.client.operate, operations=[{"field": "n", "do": "increment", "by": 1}])
+    add(f"{bench.category}-1")
+    old = bench.model(tables, "v1", aggregates=True).started()
+    old.do("wait", bench.token(), SOON)
+    new = bench.model(tables, "v2", "switch", aggregates=True, replaces=old.name).started()
+    old.do("join")
+    old.do("wait", bench.token(), SOON)
+    assert tables.notes("switches") == [f"{new.name} with 1"]
+    add(f"{bench.category}-bad")
+    new.fails("join", error="ZeroDivisionError", saying=f"the aggregate {bench.category}-bad")
+
+
+def forgetting_erases_rows(bench: Bench, kind: str) -> None:
+    tables, ada = bench.tables(kind), f"{bench.category}.ada"
+    bench.append("ada", subject=ada)
+    bench.append("bob", subject=f"{bench.category}.bob")
+    model = bench.model(tables, "a", "forget").started()
+    model.has("ada", "bob")
+    bench.client.forget(ada)
+    model.do("wait", bench.token(), SOON)
+    assert tables.notes(model.name) == ["bob"]
+    model.do("rebuild")
+    model.has("(forgotten)", "bob")
+
+
+def forgetting_needs_a_permission(bench: Bench, kind: str) -> None:
+    model = bench.model(bench.tables(kind), "a", "forget", process=bench.spawn(bench.urls["eu"], user="limited")).started()
+    model.fails("join", error="Refused", saying="$forgotten")
+    model.shows("may not read")
+
+
+def a_payload_is_not_applied_after_another_copy_has_forgotten_it(bench: Bench, kind: str) -> None:
+    tables, ada = bench.tables(kind), f"{bench.category}.ada"
+    model = bench.model(tables, "a", "forget").started()
+    model.do("wait", bench.append("one"), SOON)
+    with tables.connect() as other_copy:
+        other_copy.execute("SELECT * FROM anabranch_cursors FOR UPDATE")
+        bench.append("ada", subject=ada)
+        eventually("the copy holds the payload", lambda: model.do("status")["lag"] > 0)
+        other_copy.execute(forgetting(bench, model, ada))
+    model.has("one", "(forgotten)")
+
+
+def forgetting(bench: Bench, model: Model, subject: str) -> str:
+    """Forgets a subject, and returns the statement with which a copy would move its second cursor."""
+    bench.client.forget(subject)
+    cursor = next(each.cursor for each in bench.client.follow(category="$forgotten") if each.caught_up)
+    return f"UPDATE anabranch_cursors SET cursor = '{base64.b64encode(cursor).decode()}' WHERE name = '{model.name}:forgotten'"
+
+
+def nodes_without_the_newest_calls_suffice(bench: Bench, kind: str) -> None:
+    reports = []
+
+    def read(request: ReadRequest, _: grpc.ServicerContext) -> Iterator[ReadResponse]:
+        if not request.cursor:
+            one = {"stream": "old-1", "payload": b'"one"', "id": bytes(16), "dot": {"origin": {"region": "eu"}, "seq": 1}}
+            yield ReadResponse(batch={"events": [one]}, cursor=b"after")
+        while request.follow:
+            yield ReadResponse(caught_up={}, cursor=b"after")
+            time.sleep(0.3)
+
+    def report(request: bytes, context: grpc.ServicerContext) -> None:
+        reports.append(request)
+        context.abort(grpc.StatusCode.UNIMPLEMENTED, "")
+
+    node = grpc.server(ThreadPoolExecutor(8))
+    reading = grpc.unary_stream_rpc_method_handler(read, ReadRequest.FromString, ReadResponse.SerializeToString)
+    node.add_registered_method_handlers("anabranch.v1.Events", {"Read": reading})
+    node.add_registered_method_handlers("anabranch.v1.Cluster", {"Status": grpc.unary_unary_rpc_method_handler(lambda *_: b"")})
+    node.add_registered_method_handlers("anabranch.v1.Workers", {"Report": grpc.unary_unary_rpc_method_handler(report)})
+    url = f"http://127.0.0.1:{node.add_insecure_port('127.0.0.1:0')}"
+    node.start()
+    bench.callback(node.stop, 0)
+    model = bench.model(bench.tables(kind), "a", process=bench.spawn(url))
+    model.do("rebuild")
+    model.fails("wait", "00", 0.5, error="Behind")
+    model.started().do("wait", "00", SOON)
+    eventually("it reports", lambda: reports)
+    model.do("stop")
+    assert len(reports) == 1 and model.tables.notes(model.name) == ["one"]
+
+
+def lost_events(bench: Bench, kind: str) -> Iterator[tuple[str, str]]:
+    """Yields a fault and its region. All benches take each step together."""
+    tables, ada = bench.tables(kind), f"{bench.category}.ada"
+    plain = bench.model(tables, "plain", on_error="skip").started()
+    patient = bench.model(tables, "patient", "undo", "forget", on_error="skip").started()
+    eager, _ = (bench.model(tables, "eager", "undo", give_up_after=1, on_error="park").started() for _ in range(2))
+    late = bench.model(tables, "late", "forget", types=["Private"]).started()
+    late.has()
+    late.do("stop")
+    bench.append("ada", type="Private", subject=ada)
+    everywhere = bench.append("one", regions=2)
+    plain.has("ada", "one")
+    yield "kill", "us"
+    bench.append("bad", type="Bad")
+    bench.append("two")
+    for each in [plain, patient, eager]:
+        each.has("ada", "one", "two")
+    tables.ask(forgetting(bench, late, ada))
+    patient.has("one", "two")
+    yield "kill", "eu"
+    plain.shows("no node answers")
+    plain.fails("wait", everywhere, 0.5)
+    yield "start", "us"
+    late.started()
+    for each in [plain, patient]:
+        each.shows("the region lacks events")
+    plain.do("wait", everywhere, SOON)
+    bench.client = bench.admin("us")
+    eventually("the problem is reported", lambda: (seen := bench.reported(plain)) and "lacks" in seen.problem.reason)
+    bench.append("three")
+    eager.has("ada", "one", "three")
+    assert tables.ask("SELECT * FROM anabranch_dead_letters") == [] and tables.notes(late.name) == []
+    yield "start", "eu"
+    late.has("(forgotten)")
+    patient.has("one", "two", "three")
+    for each in [plain, eager]:
+        each.has("ada", "one", "two", "three")
+    assert len(tables.ask("SELECT * FROM anabranch_dead_letters")) == 1
+    patient.is_well()
+    yield "kill", "us"
+    bench.client = bench.admin("eu")
+    bench.append("four")
+    patient.has("one", "two", "three", "four")
+    plain.has("ada", "one", "two", "three", "four")
+    yield "kill", "eu"
+    yield "start", "us"
+    yield "seal", "eu"
+    patient.has("one", "two", "three")
+    patient.is_well()
+    eager.has("ada", "one", "two", "three")
+    plain.fails("join", error="WriteLost")
+    plain.shows("rebuild")
+
+
+CHECKS: list[tuple[Callable[[Bench, str], None], list[str]]] = [
+    (slow_functions_get_more_time, ["postgres"]),
+    (a_busy_database_is_shown_and_retried, KINDS),
+    (a_frozen_copy_is_replaced, ["postgres"]),
+    (an_error_names_its_event_and_can_be_skipped_or_parked, KINDS),
+    (a_new_projection_replaces_the_old_one, KINDS),
+    (wait_only_reads_and_keeps_its_limit, KINDS),
+    (aggregates_switch_and_name_their_errors, ["sqlite"]),
+    (forgetting_erases_rows, KINDS),
+    (forgetting_needs_a_permission, ["sqlite"]),
+    (a_payload_is_not_applied_after_another_copy_has_forgotten_it, ["postgres"]),
+    (nodes_without_the_newest_calls_suffice, ["sqlite"]),
+]
+
+
+def check_troubles(store: Any, database: Any, project: Path) -> None:
+    shutil.copy(HERE / "projector.mjs", project)
+    store.must("eu", "access", "allow", "projector", "read", "$forgotten")
+    for user in ["projector", "limited"]:
+        store.must("eu", "access", "allow", user, "read", "*")
+        store.must("eu", "access", "password", user, input="correct horse")
+        store.must("eu", "access", "assign", user, user, "--regions=2")
+    database.ask("postgres", "CREATE ROLE reader LOGIN PASSWORD 'secret'; ALTER ROLE reader SET default_transaction_read_only = on")
+    seal = partial(store.seal, by="us", flags="--accept-loss=test")
+
+    @contextmanager
+    def bench_of(language: str) -> Iterator[Bench]:
+        with Bench(language, project, store, database.url("postgres")) as bench:
+            try:
+                yield bench
+            except Exception as error:
+                print(f"{bench.category} has failed with {error!r}; its log:\n{bench.log.read_text()}")
+                raise
+
+    def run(check: Callable[[Bench, str], None], language: str, kind: str) -> None:
+        with bench_of(language) as bench:
+            check(bench, kind)
+
+    with ThreadPoolExecutor(10) as threads:
+        runs = [[threads.submit(run, check, language, kind) for language in LANGUAGES for kind in kinds] for check, kinds in CHECKS]
+        for (check, _), futures in zip(CHECKS, runs, strict=True):
+            for each in futures:
+                each.result()
+            print("ok ", check.__name__.replace("_", " "), flush=True)
+        with ExitStack() as stack:
+            stories = [lost_events(stack.enter_context(bench_of(language)), kind) for language in LANGUAGES for kind in KINDS]
+            while step := list(threads.map(lambda story: next(story, None), stories))[0]:
+                fault, region = step
+                {"kill": store.kill, "start": store.start, "seal": seal}[fault](region)
+    print("ok  missing events are shown, undone, and count once if they return; lost events are undone")
