@@ -5,7 +5,7 @@ import { Attempts, type Policy } from "./attempts.js";
 import { toLost } from "./dots.js";
 import { Refused, Unavailable } from "./errors.js";
 import { isHealthy } from "./health.js";
-import { Events, type Method, refusalOf } from "./nodes.js";
+import { Events, type Method, refusalOf, Residency } from "./nodes.js";
 import type { Regions } from "./regions.js";
 import { Session } from "./session.js";
 import type { GivenUp, GiveUpOptions, LostEvents } from "./types.js";
@@ -57,17 +57,19 @@ export class Calls {
   /** Drops the cookies of other installations, unless a node has already accepted the session. */
   async checkCookies(): Promise<void> {
     const cookies = this.session.unchecked;
-    if (cookies.length > 1 && !(await this.isForeign(Buffer.concat(cookies)))) return;
-    const areForeign = await Promise.all(cookies.map((each) => this.isForeign(each)));
-    this.session.dropCookies(cookies.filter((_, nth) => areForeign[nth]));
+    if (cookies.length < 2 || (await this.isForeign(Buffer.concat(cookies)))) await this.dropForeign();
   }
 
   /** Does as `Attempts.failed`, and returns the tokens for the next attempt. They lack any foreign cookie. */
   async failed(error: unknown, attempts: Attempts, sent: Buffer[]): Promise<Buffer[]> {
     if (this.session.hasCookies && refusalOf(error).invalid?.field === FOREIGN) {
-      await this.checkCookies();
+      await this.dropForeign();
       const tokens = await this.tokens();
       if (!Buffer.concat(tokens).equals(Buffer.concat(sent))) return tokens;
+      if (this.session.unchecked.length > 0) {
+        await attempts.moveOn(new Unavailable("no node has told which cookie is of another installation", {}));
+        return sent;
+      }
     }
     await attempts.failed(error);
     return sent;
@@ -201,10 +203,17 @@ export class Calls {
     throw new Error("a subscription ended without an answer");
   }
 
+  private async dropForeign(): Promise<void> {
+    const cookies = this.session.unchecked;
+    const areForeign = await Promise.all(cookies.map((each) => this.isForeign(each)));
+    this.session.dropCookies(cookies.filter((_, nth) => areForeign[nth]));
+  }
+
   /** Returns true if a node refuses a token as that of another installation. After other failures, it is false. */
   private async isForeign(token: Buffer): Promise<boolean> {
     try {
-      await this.combine(token, { timeoutMs: COOKIE_CHECK_WITHIN_MS });
+      // This call is cheap, and needs no permission.
+      await this.withSession(token).ask(Residency.List, {}, this.attempts({ timeoutMs: COOKIE_CHECK_WITHIN_MS }));
       return false;
     } catch (error) {
       return error instanceof Refused && error.refusal.invalid?.field === FOREIGN;

@@ -26,21 +26,20 @@ export class Session {
 
   /** Removes tokens of cookies, and keeps the others. */
   dropCookies(foreign: Buffer[]): void {
-    const old = Buffer.concat(this.unchecked);
-    this.unchecked = this.unchecked.filter((each) => !foreign.includes(each));
-    if (this.held.has(old.toString("hex"))) this.replace([old], Buffer.concat(this.unchecked));
+    const kept = this.unchecked.filter((each) => !foreign.includes(each));
+    this.replace([Buffer.concat(this.unchecked)], Buffer.concat(kept));
+    this.unchecked = kept;
   }
 
   /** Adds the token of an answer, and removes the tokens that it covers. */
   add(token: Buffer, covered: Buffer[]): void {
-    if (token.length === 0) return;
-    if (this.unchecked.length > 0 && covered.some((each) => each.equals(Buffer.concat(this.unchecked)))) this.unchecked = [];
-    this.replace(covered, token);
+    if (token.length > 0) this.replace(covered, token);
   }
 
   /** Removes tokens, even if the new one covers less or is empty. */
   replace(old: Buffer[], token: Buffer): void {
     for (const each of old) this.held.delete(each.toString("hex"));
+    if (!this.held.has(Buffer.concat(this.unchecked).toString("hex"))) this.unchecked = [];
     if (token.length > 0) this.held.set(token.toString("hex"), token);
   }
 

@@ -28,7 +28,7 @@ async function visit(client, cookies, route) {
   return Object.fromEntries(Object.entries(jar).filter(([, value]) => value));
 }
 
-async function checkForeignCookies(client, neighbour) {
+async function checkForeignCookies(client, neighbour, writer) {
   const carts = new Projection(client, "carts", { connect: () => new Sqlite("sessions.db"), reset() {}, apply() {}, category: "cart" });
   const stop = new AbortController();
   const running = carts.run(stop.signal);
@@ -53,6 +53,7 @@ async function checkForeignCookies(client, neighbour) {
   assert.deepEqual(await visit(client, { ...foreign, ...ours }, wait), ours);
   // The first request has written one event, and three routes have written two each.
   assert.equal((await client.readWithCursor({ stream: "cart-1" })).events.length, 7);
+  assert.deepEqual(await visit(writer, { ...foreign, ...ours }, (own) => own.sessionToken()), ours);
   let jar = {};
   for (const application of [client, neighbour, client, neighbour]) {
     jar = await visit(application, jar, append);
@@ -75,11 +76,13 @@ async function checkPlainClients(client, neighbour) {
 }
 
 await checkLargeTokens();
-const stores = [await DevStore.start(), await DevStore.start()];
+const [store, other] = [await DevStore.start({ login: true }), await DevStore.start()];
 try {
-  const clients = stores.map((store) => store.client("eu", { timeoutMs: 60_000 }));
-  await checkForeignCookies(...clients);
-  await checkPlainClients(...clients);
+  const client = store.client("eu", { login: await store.addUser("shop", "read,append cart"), timeoutMs: 60_000 });
+  const writer = store.client("eu", { login: await store.addUser("writer", "append cart") });
+  const neighbour = other.client("eu", { timeoutMs: 60_000 });
+  await checkForeignCookies(client, neighbour, writer);
+  await checkPlainClients(client, neighbour);
 } finally {
-  for (const store of stores) await store.close();
+  await Promise.all([store.close(), other.close()]);
 }

@@ -42,7 +42,7 @@ async def visit(client: Client | AsyncClient, cookies: Cookies, route: Route) ->
 
 
 async def check_foreign_cookies(store: DevStore, other: DevStore) -> None:
-    client = AsyncClient(store.endpoints["eu"], timeout=60)
+    client = AsyncClient(store.endpoints["eu"], tls=store.tls, login=store.add_user("shop", "read,append cart"), timeout=60)
     carts = Projection(client, "carts", connect=lambda: sqlite3.connect("sessions.db"), reset=id, apply=lambda *_: None, category="cart")
     stop = threading.Event()
     running = threading.Thread(target=carts.run, args=[stop], daemon=True)
@@ -75,7 +75,8 @@ async def check_foreign_cookies(store: DevStore, other: DevStore) -> None:
         assert await visit(client, foreign | ours, wait) == ours
         # The first request has written one event, and three routes have written two each.
         assert len(list(store.client().read("cart-1"))) == 7
-        assert await visit(store.client(), foreign | ours, lambda own: asyncio.to_thread(own.session_token)) == ours
+        writer = store.client(login=store.add_user("writer", "append cart"))
+        assert await visit(writer, foreign | ours, lambda own: asyncio.to_thread(own.session_token)) == ours
         jar: Cookies = {}
         for application in [client, neighbour] * 2:
             jar = await visit(application, jar, append)
@@ -102,6 +103,6 @@ def check_plain_clients(store: DevStore, other: DevStore) -> None:
 
 
 check_large_tokens()
-with DevStore() as first, DevStore() as second:
+with DevStore(login=True) as first, DevStore() as second:
     asyncio.run(check_foreign_cookies(first, second))
     check_plain_clients(first, second)

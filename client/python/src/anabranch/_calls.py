@@ -20,6 +20,7 @@ from ._session import Session
 from ._types import GivenUp
 from ._waits import Wait, finish
 from .v1.events_pb2 import GiveUpRequest, ReadRequest
+from .v1.residency_pb2 import ListResidencyRequest
 
 Method = Callable[[Node], Any]
 # Time between two checks of the own region, and so the longest time that it may be behind when the client returns.
@@ -57,17 +58,19 @@ class Calls:
     async def check_cookies(self) -> None:
         """Drops the cookies of other installations, unless a node has already accepted the session."""
         cookies = self.session.unchecked
-        if len(cookies) > 1 and not await self._is_foreign(b"".join(cookies)):
-            return
-        self.session.drop_cookies([each for each in cookies if await self._is_foreign(each)])
+        if len(cookies) < 2 or await self._is_foreign(b"".join(cookies)):
+            await self._drop_foreign()
 
     async def failed(self, error: grpc.RpcError, attempts: Attempts, sent: list[bytes]) -> list[bytes]:
         """Does as `Attempts.failed`, and returns the tokens for the next attempt. They lack any foreign cookie."""
         if self.session.has_cookies and refusal_of(error).invalid.field == FOREIGN:
-            await self.check_cookies()
+            await self._drop_foreign()
             tokens = await self.tokens()
             if tokens != sent:
                 return tokens
+            if self.session.unchecked:
+                await attempts.move_on(Unavailable("no node has told which cookie is of another installation"))
+                return sent
         await attempts.failed(error)
         return sent
 
@@ -196,11 +199,15 @@ class Calls:
         calls = replace(self, session=Session(tokens))
         return next(calls.stream(lambda node: node.events.Read, request, self.attempts(only=only))).session_token
 
+    async def _drop_foreign(self) -> None:
+        self.session.drop_cookies([each for each in self.session.unchecked if await self._is_foreign(each)])
+
     async def _is_foreign(self, token: bytes) -> bool:
         """Returns true if a node refuses a token as that of another installation. After other failures, it is false."""
-        ask = partial(replace(self, timeout=COOKIE_CHECK_WITHIN)._combine, token)
+        calls = replace(self, session=Session(token), timeout=COOKIE_CHECK_WITHIN)
         try:
-            await Wait(ask, partial(_threads.run, ask))
+            # This call is cheap, and needs no permission.
+            await calls.ask(lambda node: node.residency.List, ListResidencyRequest())
         except Refused as refused:
             return refused.refusal.invalid.field == FOREIGN
         return False

@@ -46,22 +46,20 @@ class Session:
         with self._changing.get():
             old = b"".join(self.unchecked)
             self.unchecked = [each for each in self.unchecked if each not in foreign]
-            if old in self._tokens:
-                self._tokens = (self._tokens - {old} | {b"".join(self.unchecked)}) - {b""}
+            self._tokens = (self._tokens - {old} | {b"".join(self.unchecked)}) - {b""}
 
     def add(self, token: bytes, covered: Iterable[bytes]) -> None:
         """Adds the token of an answer, and removes the tokens that it covers."""
         if token:
-            with self._changing.get():
-                others = self._tokens.difference(covered)
-                if self.unchecked and b"".join(self.unchecked) not in others:
-                    self.unchecked = []
-                self._tokens = others | {token}
+            self.replace(covered, token)
 
     def replace(self, old: Iterable[bytes], token: bytes) -> None:
         """Removes tokens, even if the new one covers less or is empty."""
         with self._changing.get():
-            self._tokens = self._tokens.difference(old) | ({token} if token else set())
+            others = self._tokens.difference(old)
+            if b"".join(self.unchecked) not in others:
+                self.unchecked = []
+            self._tokens = others | ({token} if token else set())
 
     def parts(self) -> list[list[bytes]]:
         """Returns all tokens, as one list for each request that they need. There is at least one list."""
