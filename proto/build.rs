@@ -13,6 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "anabranch/v1/retention.proto",
         "anabranch/v1/timers.proto",
         "anabranch/v1/transactions.proto",
+        "anabranch/v1/workers.proto",
         "anabranch/internal/v1/raft.proto",
         "anabranch/internal/v1/carried.proto",
         "anabranch/internal/v1/backup.proto",
