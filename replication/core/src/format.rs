@@ -99,6 +99,10 @@ impl Feature {
     pub const RENAMES: Self = Self::new(5, "renaming a field");
     /// Definitions that refuse the events on which a statement fails.
     pub const STRICT_DEFINITIONS: Self = Self::new(5, "refusing bad events");
+    /// Cancellations of timers that may no longer wait.
+    pub const ANY_TIMERS: Self = Self::new(5, "cancelling timers only if they wait");
+    /// The permission to read which subjects are forgotten.
+    pub const FORGOTTEN_READERS: Self = Self::new(5, "the permission `read $forgotten`");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

@@ -209,6 +209,8 @@ bugs! {
     LastDefinitionCounts = "last-definition-counts",
     /// An event loses to a concurrent event that has lost itself (law 5).
     LosersBeatOthers = "losers-beat-others",
+    /// The retry of a patch overwrites what was written since its first attempt (law 5).
+    RetriedPatchOverwrites = "retried-patch-overwrites",
     /// An event that belongs before those already folded into ordered fields is folded after them
     /// (law 5).
     LateEventFoldedLast = "late-event-folded-last",
@@ -288,6 +290,12 @@ bugs! {
     ClaimIgnored = "claim-ignored",
     /// Timers fire although they are held (law of repairs).
     TimerHoldIgnored = "timer-hold-ignored",
+    /// The cancellation of all timers of a stream leaves out those that are not applied yet (law of timers).
+    CancelMissesNewTimers = "cancel-misses-new-timers",
+    /// While its target seems to be down, a webhook posts new events only as probes (law of webhooks).
+    WebhookHoldsNewEvents = "webhook-holds-new-events",
+    /// A webhook counts the answers of a busy target as failed attempts (law of webhooks).
+    WebhookParksBusyEvents = "webhook-parks-busy-events",
     /// A new leader leaves out the timers that were due before it led (law of timers).
     OverdueTimersSkipped = "overdue-timers-skipped",
     /// The next event of a stream overtakes one that has failed (law of groups).

@@ -11,6 +11,7 @@
 //! the sequencer is dropped. The next leader starts a new one from the applied state.
 
 mod admit;
+mod cancellations;
 mod condition;
 mod groups;
 mod overlay;
@@ -261,6 +262,15 @@ impl Sequencer {
         }
         if let Err(refusal) = self.check_timer_states(region, &submission.request, draft.stamp) {
             return Verdict::Refused(refusal);
+        }
+        let cancellations = match self.take_cancellations(region, &mut submission.request) {
+            Ok(cancellations) => cancellations,
+            Err(refusal) => return Verdict::Refused(refusal),
+        };
+        // They come first, so that the client's session covers them.
+        for request in cancellations {
+            self.place(region, &request, request.content_hash(), draft);
+            draft.requests.push(request);
         }
         let content = if residents.is_empty() { content } else { submission.request.blind_hash() };
         let receipt = Arc::new(self.place(region, &submission.request, content, draft));

@@ -40,6 +40,10 @@ pub const AT_KEY: &str = "$at";
 pub const AFTER_KEY: &str = "$after";
 /// Metadata key that marks a request as a cancellation.
 pub const CANCEL_KEY: &str = "$cancel";
+/// Id of the record that cancels timers only if they wait. Its [`CANCEL_KEY`] has the id of a timer, or this one for all.
+pub const ANY: &str = "*";
+/// Most timers that such records cancel in one append.
+pub const CANCELLED_MAX: usize = 1_000;
 /// Beginning of the event's own metadata keys in a record. Otherwise, a query would find the record by the event's tags.
 const OWN_KEYS: &str = "event.";
 /// Latest due time: the end of the year 9999.
@@ -129,7 +133,10 @@ impl Event {
             return Err("has a timer id with a '/'");
         }
         let stream = stream_of(&self.stream, &id);
-        if self.metadata.remove(CANCEL_KEY).is_some() {
+        if self.metadata.contains_key(CANCEL_KEY) {
+            if id != ANY {
+                self.metadata.remove(CANCEL_KEY);
+            }
             return Ok(Self { stream, kind: CANCELLED.to_owned(), ..self });
         }
         let stored = |(key, value): (String, String)| {
@@ -163,6 +170,19 @@ impl Event {
     #[inline]
     pub fn scheduled_stream(&self) -> Option<&str> {
         parts(&self.stream).filter(|_| self.kind == SCHEDULED).map(|(target, _)| target)
+    }
+
+    /// Returns the largest number of timers that this event cancels if they wait.
+    #[inline]
+    pub fn may_cancel(&self) -> usize {
+        match parts(&self.stream)
+            .filter(|(_, id)| *id == ANY)
+            .and_then(|_| self.metadata.get(CANCEL_KEY))
+        {
+            Some(id) if id == ANY => CANCELLED_MAX,
+            Some(_) => 1,
+            None => 0,
+        }
     }
 
     /// Returns the due time of a timer's record, if it gets this stamp.

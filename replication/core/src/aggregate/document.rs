@@ -9,6 +9,7 @@ use super::value::Value;
 use crate::codec::{DecodeError, Put};
 use crate::context::Context;
 use crate::json::Json;
+use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 
 /// Least number of patches before the first search for stable ones. Later searches run when there are twice as many as
@@ -57,6 +58,7 @@ impl Document {
     pub(super) fn patch(&mut self, patch: Value, place: &Place<'_>, stable: &Context) {
         self.patches.insert((place.stamp, place.tag.clone()), patch);
         if place.may_repeat
+            && !planted::is(Bug::RetriedPatchOverwrites)
             && let Some(repeat) = self.copies.take(place.mark, place.attempt(()), place.held)
         {
             let tag = Tag { origin: repeat.dot.origin.into(), seq: repeat.dot.seq, ..place.tag };

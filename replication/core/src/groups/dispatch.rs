@@ -64,7 +64,7 @@ impl Found {
 }
 
 /// Request of a member for events.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Request {
     /// Random number that the member has chosen for itself.
     pub member: u64,
@@ -74,6 +74,8 @@ pub struct Request {
     pub held: Vec<Receipt>,
     /// Largest number of further events that it takes.
     pub credits: usize,
+    /// Events that it gives back, each with the time before which it should not come again.
+    pub postponed: BTreeMap<Dot, Duration>,
 }
 
 struct Waiting {
@@ -206,6 +208,10 @@ impl Dispatch {
                 self.release(now, group, lease);
             } else if held.remove(&lease.receipt.lane_id()).is_some() {
                 self.out.entry(request.member).or_default().push(lease);
+            } else if let Some(delay) = request.postponed.get(&lease.receipt.dot) {
+                let lane = lease.receipt.lane_id();
+                self.give_back(lease);
+                self.pause(lane, now + *delay);
             } else {
                 waits_until = now + GRACE;
                 let lane = lease.receipt.lane_id();
@@ -307,8 +313,8 @@ impl Dispatch {
         }
     }
 
-    /// Returns the receipt for an event that has failed, even if it pauses or is out. If it is not out, it goes to
-    /// `member`.
+    /// Returns the receipt for an event that is postponed, or that has failed, even if it pauses or is out. If it is not out,
+    /// it goes to `member`.
     pub fn seize(
         &mut self,
         now: Duration,
@@ -317,7 +323,12 @@ impl Dispatch {
         dot: &Dot,
     ) -> Option<Receipt> {
         self.follow(now, group, usize::MAX);
-        let lane = group.failed.get(dot)?.lane;
+        let mut paused =
+            self.paused.iter().filter_map(|(_, lane)| self.lanes.get(lane)?.events.front());
+        let lane = match group.failed.get(dot) {
+            Some(failed) => failed.lane,
+            None => paused.find(|first| first.event.dot == *dot)?.event.lane,
+        };
         let (_, from) =
             self.events_of(&BTreeSet::from([LaneId::of(lane)])).find(|(one, _)| *one == dot)?;
         let receipt = Receipt {

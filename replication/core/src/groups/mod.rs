@@ -52,6 +52,9 @@ pub const PARKED_MAX: usize = 10_000;
 /// Largest number of events that one member holds.
 pub const HELD_MAX: usize = 500;
 
+/// Longest time for which a member can postpone an event.
+pub const POSTPONED_MAX: Duration = Duration::from_secs(60);
+
 /// Bytes of all names in the filter of a group. Every node keeps them in memory.
 pub const FILTER_BYTES: usize = 4 * 1024;
 

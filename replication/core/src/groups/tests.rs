@@ -193,7 +193,9 @@ impl World {
     fn request(&mut self, nth: usize) -> Request {
         let member = &mut self.members[nth];
         let number = member.requests.len() as u64 + 1;
-        let request = Request { member: nth as u64, number, held: member.held.clone(), credits: 2 };
+        let held = member.held.clone();
+        let request =
+            Request { member: nth as u64, number, held, credits: 2, ..Default::default() };
         member.requests.push(request.clone());
         request
     }
@@ -627,7 +629,7 @@ fn only_a_group_of_another_protocol_hands_out_two_events_of_a_stream_at_once() {
         groups.take(GROUP, record, &dot(1), at(1), Duration::ZERO);
         let group = groups.named(GROUP).unwrap();
         let mut dispatch = Dispatch::new(group, &world.sites[0].region);
-        let request = Request { member: 1, number: 1, held: Vec::new(), credits: 9 };
+        let request = Request { member: 1, number: 1, credits: 9, ..Default::default() };
         let now = Duration::from_secs(1);
         dispatch.hear(now, group, &request);
         dispatch.offer(
@@ -639,6 +641,33 @@ fn only_a_group_of_another_protocol_hands_out_two_events_of_a_stream_at_once() {
         );
         assert_eq!(dispatch.take(now, group, &request).len(), at_once);
     }
+}
+
+#[test]
+fn a_postponed_event_holds_up_only_its_stream_and_keeps_its_attempt() {
+    let world = World::new(0, false);
+    let dot = |seq| Dot { origin: origin("eu"), seq: Seq(seq) };
+    let mut groups = Groups::default();
+    groups.take(GROUP, started(1, false), &dot(1), at(1), Duration::ZERO);
+    let group = groups.named(GROUP).unwrap();
+    let mut dispatch = Dispatch::new(group, &world.sites[0].region);
+    let found = [(2, "order-1"), (3, "order-1"), (4, "order-2")]
+        .map(|(seq, stream)| Found::new(&group.settings, dot(seq), stream, Some(at(seq)), 1));
+    dispatch.offer(group, found.into(), cut(&[("eu", 4)]));
+    let fetch = |dispatch: &mut Dispatch, second, postponed: &[u64]| {
+        let postponed = postponed.iter().map(|seq| (dot(*seq), Duration::from_secs(5))).collect();
+        let request =
+            Request { member: 1, number: second, held: Vec::new(), credits: 1, postponed };
+        dispatch.hear(Duration::from_secs(second), group, &request);
+        let taken = dispatch.take(Duration::from_secs(second), group, &request);
+        Vec::from_iter(taken.iter().map(|receipt| (receipt.dot.seq.0, receipt.attempt)))
+    };
+    assert_eq!(fetch(&mut dispatch, 1, &[]), [(2, 1)]);
+    assert_eq!(fetch(&mut dispatch, 2, &[2]), [(4, 1)]);
+    assert_eq!(fetch(&mut dispatch, 6, &[4]), []);
+    assert_eq!(fetch(&mut dispatch, 7, &[]), [(2, 1)]);
+    let mut seize = |seq| dispatch.seize(Duration::from_secs(8), group, 2, &dot(seq)).is_some();
+    assert_eq!([seize(3), seize(4)], [false, true], "an operator can park a postponed event");
 }
 
 #[test]

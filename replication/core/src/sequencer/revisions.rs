@@ -44,6 +44,14 @@ impl Revisions {
         self.find(stream, self.hasher.hash_one(stream))
     }
 
+    /// Returns the streams with a prefix that commands on their way append to, in no order.
+    pub(super) fn within<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        let all = self.commands.iter().flat_map(|Claimed { streams, names, .. }| {
+            streams.iter().map(|known| &names[known.name.clone()])
+        });
+        all.filter(move |stream| stream.starts_with(prefix))
+    }
+
     fn find(&self, stream: &str, hash: u64) -> Option<u64> {
         self.commands.iter().rev().find_map(|Claimed { streams, names, .. }| {
             Some(streams.find(hash, |known| known.is_of(stream, names))?.next)

@@ -63,12 +63,12 @@ impl Sequencer {
                 );
                 return Err(Refusal::NotNow(Invalid::new("events.stream", problem, 0, 0)));
             } else {
-                let unknown = || TimerState::Unknown.refusal(&record.stream);
-                self.check_last_home(
-                    &homes,
-                    stream,
-                    last_home(&homes, stream).ok_or_else(unknown)?,
-                )?;
+                match last_home(&homes, stream) {
+                    Some(last) => self.check_last_home(&homes, stream, last)?,
+                    // A stream that never had a home has no timers.
+                    None if record.stream == timer::stream_of(stream, timer::ANY) => {}
+                    None => return Err(TimerState::Unknown.refusal(&record.stream)),
+                }
             }
         }
         Ok(())
@@ -106,6 +106,9 @@ impl Sequencer {
     ) -> Result<(), Refusal> {
         let mut named = BTreeSet::new();
         for (record, _) in records(request) {
+            if timer::parts(&record.stream).is_some_and(|(_, id)| id == timer::ANY) {
+                continue;
+            }
             if !named.insert(&record.stream) {
                 let (_, id) = timer::parts(&record.stream).unwrap_or_default();
                 let problem =

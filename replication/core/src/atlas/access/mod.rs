@@ -30,6 +30,8 @@ use crate::stamp::Stamp;
 pub const STREAM: &str = "$access";
 /// Category of the audit log. Each region writes one stream of it.
 pub const AUDIT: &str = "$audit";
+/// Category of the streams that say which subjects are forgotten.
+pub const FORGOTTEN: &str = "$forgotten";
 /// Type of the audit log's record of a change that is about to be made.
 pub const AUDIT_ALLOWED: &str = "Allowed";
 /// Category of the events by which an idle region learns that it is not cut off.

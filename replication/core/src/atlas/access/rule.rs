@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::setting::one_of;
-use super::{AUDIT, STREAM};
+use super::{AUDIT, FORGOTTEN, STREAM};
 use crate::event::category;
 use crate::limits::Limits;
 use crate::refusal::Invalid;
@@ -182,9 +182,12 @@ impl Rule {
 
     /// Checks that a role may have this rule.
     pub(super) fn check(&self) -> Result<(), Invalid> {
-        let is_audit = *self == Verb::Read.on(AUDIT.into());
-        let problem = if self.streams.text().starts_with('$') && !is_audit {
-            format!("belong to the store; the only permission for such streams is `read {AUDIT}`")
+        let is_public =
+            [AUDIT, FORGOTTEN].iter().any(|name| *self == Verb::Read.on((*name).into()));
+        let problem = if self.streams.text().starts_with('$') && !is_public {
+            format!(
+                "belong to the store; the only permissions for such streams are `read {AUDIT}` and `read {FORGOTTEN}`"
+            )
         } else if matches!(self, Self { verb: Verb::Consume, streams: Streams::Stream(_) }) {
             "must be a category or a prefix, because no group has only one stream".to_owned()
         } else if Self::parse(&self.verb.to_string(), &self.streams_text())? != *self {

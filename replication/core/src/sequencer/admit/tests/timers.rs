@@ -144,3 +144,31 @@ fn a_scheduled_payload_is_resident_like_its_event() {
     let bundle = &eu.on_their_way[0].command.bundles()[0].bundle;
     assert_eq!(bundle.look()[0].events[0].holders(), "eu".parse().ok());
 }
+
+#[test]
+fn a_cancellation_of_any_timer_ends_those_that_wait_and_its_copy_ends_none() {
+    let any = |id| asked(timer::ANY, ("$cancel", id));
+    let ended = |eu: &mut Lone, events| {
+        assert!(is_sequenced(&eu.verdict(events)));
+        let bundle = &eu.on_their_way.iter().last().unwrap().command.bundles()[0].bundle;
+        let requests = bundle.look();
+        let events = requests.iter().flat_map(|request| &request.events);
+        assert!(events.clone().all(|event| event.metadata().all(|(key, _)| key != "$cancel")));
+        let ids = events.filter(|event| event.kind == timer::CANCELLED);
+        let ids = ids.map(|event| timer::parts(event.stream).unwrap().1);
+        Vec::from_iter(ids.filter(|id| *id != timer::ANY)).join(" ")
+    };
+    assert_eq!(ended(&mut finalized(), vec![any("*")]), "", "the stream has no home");
+    let eu = &mut at_home();
+    ["a", "b", "c", "d"].into_iter().for_each(|id| eu.append(schedule(id)));
+    assert_eq!(ended(eu, vec![any("a"), any("a"), any("unknown")]), "a");
+    assert_eq!(ended(eu, vec![any("a"), schedule("e")]), "");
+    let copy = Event { metadata: Default::default(), ..any("*") };
+    assert_eq!(ended(eu, vec![copy]), "");
+    assert_eq!(ended(eu, vec![cancel("b"), schedule("f"), any("*")]), "c d e b");
+    assert_eq!(eu.timer_revision(fire("e", NOW)), Some(1));
+    assert_eq!(ended(eu, vec![any("*")]), "f");
+    let many = (0..=timer::CANCELLED_MAX).map(|nth| schedule(&nth.to_string())).collect();
+    assert_eq!(ended(eu, many), "");
+    assert!(eu.refusal(vec![any("*")]).to_string().contains("more than 1000 timers"));
+}
