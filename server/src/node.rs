@@ -54,7 +54,7 @@ use crate::env::{
     CHECKPOINTS, Clock, Ed25519, Listener, Net, OsSeeds, RealStorage, Routed, Seeds, Storage,
     SystemClock, TokioNet, blocking,
 };
-use crate::gateway::{self, Gateway};
+use crate::gateway::{self, Gateway, WeakGateway};
 use crate::identity::{DataFolder, FolderError};
 use crate::kafka::{self, Coordinator};
 use crate::keys::Keys;
@@ -126,6 +126,7 @@ struct Inner {
     folder: Arc<DataFolder>,
     shards: BTreeMap<ShardId, Shard>,
     gossip: Gossip,
+    gateway: WeakGateway,
     tls: LiveTls,
     service: RaftService,
     failed: watch::Sender<Option<String>>,
@@ -305,6 +306,7 @@ impl Node {
             folder,
             shards,
             gossip,
+            gateway: gateway.downgrade(),
             tls,
             service,
             failed,
@@ -360,6 +362,10 @@ impl Node {
     /// Returns the shards of the node.
     pub fn shards(&self) -> &BTreeMap<ShardId, Shard> {
         &self.inner.shards
+    }
+    /// Returns the gateway, unless the node has stopped.
+    pub fn gateway(&self) -> Option<Gateway> {
+        self.inner.gateway.upgrade()
     }
     /// Returns the sessions with other regions.
     pub fn gossip(&self) -> &Gossip {

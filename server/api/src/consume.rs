@@ -5,10 +5,11 @@ mod fill;
 mod settle;
 mod shards;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::groups::{HELD_MAX, Receipt, Request};
+use anabranch_core::groups::{HELD_MAX, POSTPONED_MAX, Receipt, Request};
 use anabranch_core::{Dot, Refusal, RegionName, SessionToken};
 use anabranch_engine::gateway::forward::passed_on;
 use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
@@ -17,6 +18,7 @@ use anabranch_engine::gateway::wire::read_receipts;
 use anabranch_engine::gateway::{Call, ClaimError, Failed, Pass};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, refusal_status};
+use anabranch_proto::v1::fetch_request::Postponed;
 use anabranch_proto::{Message, v1};
 use anabranch_views::read::Target;
 use tokio::time::Instant;
@@ -204,6 +206,7 @@ impl Api {
             session_token,
             seize,
             returned,
+            postponed,
             upcast: _,
             stored: _,
         } = request;
@@ -217,6 +220,7 @@ impl Api {
             number,
             held: read_receipts("held", receipts).map_err(Failed::from)?,
             credits,
+            postponed: delays_of(postponed)?,
         };
         let shard = self.shard_at(shard)?;
         let mut seen = self.enter_as_member(shard, pass, &group, session_token).await?;
@@ -271,6 +275,14 @@ impl Api {
 fn check_credits(request: &v1::FetchRequest) -> Result<(), Failed> {
     let wanted = request.held.len() + request.credits as usize;
     Ok(at_most("credits", "events, with those that are held", HELD_MAX, wanted)?)
+}
+
+fn delays_of(postponed: Vec<Postponed>) -> Result<BTreeMap<Dot, Duration>, Failed> {
+    at_most("postponed", "events", HELD_MAX, postponed.len())?;
+    let receipts = postponed.iter().map(|one| one.receipt.clone()).collect();
+    let dots = read_receipts("postponed", receipts)?.into_iter().map(|receipt| receipt.dot);
+    let delay = |one: &Postponed| Duration::from_millis(one.delay_ms.into()).min(POSTPONED_MAX);
+    Ok(dots.zip(postponed.iter().map(delay)).collect())
 }
 
 fn with_receipts(answer: v1::FetchResponse) -> Result<Claimed, Status> {

@@ -32,6 +32,7 @@ use anabranch_proto::v1::residency_server::ResidencyServer;
 use anabranch_proto::v1::retention_server::RetentionServer;
 use anabranch_proto::v1::timers_server::TimersServer;
 use anabranch_proto::v1::transactions_server::TransactionsServer;
+use anabranch_proto::v1::workers_server::WorkersServer;
 use anabranch_proto::{Message, v1};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -155,6 +156,7 @@ impl Api {
             .add_service(RetentionServer::new(self.clone()))
             .add_service(TimersServer::new(self.clone()))
             .add_service(TransactionsServer::new(self.clone()))
+            .add_service(WorkersServer::new(self.clone()))
     }
 
     pub(super) async fn answer_for_region(

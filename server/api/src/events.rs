@@ -1,6 +1,6 @@
 //! The service `anabranch.v1.Events`.
 
-use anabranch_proto::convert::read_order;
+use anabranch_proto::convert::{read_order, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_server::Events;
 use futures_util::StreamExt;
@@ -65,5 +65,15 @@ impl Events for Api {
         request: Request<v1::GiveUpRequest>,
     ) -> Result<Response<v1::GiveUpResponse>, Status> {
         self.handle_give_up(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn includes(
+        &self,
+        request: Request<v1::IncludesRequest>,
+    ) -> Result<Response<v1::IncludesResponse>, Status> {
+        let pass = self.pass(request.extensions());
+        let read = required("read", request.into_inner().read)?;
+        let includes_session = self.handle_includes(pass, read).await?;
+        Ok(Response::new(v1::IncludesResponse { includes_session }))
     }
 }

@@ -106,7 +106,7 @@ impl Api {
     }
 
     /// Returns the events of `seen` that are lost, and with `missing` all that this node lacks.
-    fn gone_of(&self, seen: &Context, missing: bool) -> Vec<WriteLost> {
+    pub(super) fn gone_of(&self, seen: &Context, missing: bool) -> Vec<WriteLost> {
         let mut gone = Vec::new();
         for (origin, last) in seen.iter() {
             let Ok(shard) = self.gateway.shards().get(origin.shard) else { continue };

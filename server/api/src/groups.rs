@@ -436,7 +436,7 @@ fn check_member(pass: &Pass, settings: &Settings) -> Result<(), Status> {
     of_group(settings).iter().try_for_each(|rule| pass.check(rule)).map_err(refusal_status)
 }
 
-fn sees(pass: &Pass, group: &Group) -> bool {
+pub(super) fn sees(pass: &Pass, group: &Group) -> bool {
     pass.may(&Rule::OPERATE) || of_group(group.settings()).iter().all(|rule| pass.may(rule))
 }
 

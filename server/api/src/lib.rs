@@ -27,6 +27,7 @@ mod events;
 mod give_up;
 mod groups;
 mod guarded;
+mod includes;
 mod keda;
 mod lane;
 mod malformed;
@@ -56,6 +57,7 @@ mod transactions;
 mod translated;
 mod upcast;
 mod withheld;
+mod workers;
 
 pub use beside::Beside;
 pub use elsewhere::{Elsewhere, answer_call};

@@ -200,7 +200,7 @@ impl Api {
         Some(span)
     }
 
-    fn spec(&self, request: v1::ReadRequest) -> Result<Spec, Status> {
+    pub(super) fn spec(&self, request: v1::ReadRequest) -> Result<Spec, Status> {
         let mut query = Query::default();
         let target = match request.target {
             None => return Err(Problem::Missing.of("target").into()),

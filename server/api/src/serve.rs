@@ -19,6 +19,7 @@ use anabranch_proto::v1::residency_server::ResidencyServer;
 use anabranch_proto::v1::retention_server::RetentionServer;
 use anabranch_proto::v1::timers_server::TimersServer;
 use anabranch_proto::v1::transactions_server::TransactionsServer;
+use anabranch_proto::v1::workers_server::WorkersServer;
 use futures_util::future::select_all;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
@@ -48,7 +49,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Time between two looks at the health, which can also change because nothing is heard.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Names that callers ask about health: the empty one for the server, and its services.
-const NAMES: [&str; 12] = [
+const NAMES: [&str; 13] = [
     "",
     "anabranch.v1.Events",
     "anabranch.v1.Aggregates",
@@ -59,6 +60,7 @@ const NAMES: [&str; 12] = [
     "anabranch.v1.Retention",
     "anabranch.v1.Timers",
     "anabranch.v1.Transactions",
+    "anabranch.v1.Workers",
     "anabranch.v1.Access",
     "anabranch.v1.Cluster",
 ];
@@ -129,6 +131,7 @@ async fn serve_until(
         .add_service(of_members.layer(RetentionServer::new(api.clone())))
         .add_service(of_members.layer(TimersServer::new(api.clone())))
         .add_service(of_members.layer(TransactionsServer::new(api.clone())))
+        .add_service(of_members.layer(WorkersServer::new(api.clone())))
         .add_service(of_members.layer(ExternalScalerServer::new(api.clone())))
         .add_service(of_members.layer(AccessServer::new(api.clone())))
         .add_service(cluster)

@@ -49,6 +49,28 @@ impl Running {
         shards.all(|shard| shard.why_not_healthy().is_none())
     }
 
+    /// Fires the timers now that are due `within` this time, in the shards that the node leads. With a `stream`, it fires
+    /// only the timers of that one. Returns their number.
+    ///
+    /// # Errors
+    /// Some timers cannot fire, for example because they are held.
+    pub async fn fire_timers(
+        &self,
+        within: Duration,
+        stream: Option<String>,
+    ) -> anyhow::Result<usize> {
+        let gateway = self.node.as_ref().and_then(Node::gateway).context("the node has stopped")?;
+        let firing = async move {
+            let mut fired = 0;
+            for shard in gateway.shards().iter() {
+                let early = gateway.fire_early(shard, within, stream.as_deref()).await;
+                fired += early.map_err(|why| anyhow::anyhow!("timers cannot fire now: {why}"))?;
+            }
+            Ok(fired)
+        };
+        self.runtime().spawn(firing).await?
+    }
+
     /// Stops the node in an orderly way.
     pub async fn drain(mut self) {
         let node = self.node.take().expect("the node exists until it is stopped");

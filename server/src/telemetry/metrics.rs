@@ -1,12 +1,13 @@
 //! All metrics of a node, one function each: its name, its type and its meaning. docs/reference/metrics-and-probes.md lists them.
 //!
 //! A metric that only the leader knows has no values on the other nodes. No label has more values than there
-//! are regions, nodes, shards, methods, groups or quotas: never a stream or a producer.
+//! are regions, nodes, shards, methods, groups, workers or quotas: never a stream or a producer.
 
 use std::fmt;
 use std::time::Duration;
 
-use anabranch_core::{Durations, ShardId};
+use anabranch_core::{Dot, Durations, ShardId};
+use anabranch_proto::v1::{Worker, WorkerKind};
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, MetricEncoder, NoLabelSet,
 };
@@ -133,6 +134,24 @@ impl Page {
     }
     pub(super) fn group_parked(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("group_parked_events", "Events that a consumer group has parked", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
+    }
+    pub(super) fn group_failing(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
+        self.gauge("group_failing_events", "Events that have failed in a consumer group, and whose streams wait", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
+    }
+    pub(super) fn workers(&mut self, workers: &[Worker]) {
+        let kind = |one: &Worker| if one.kind() == WorkerKind::Webhook { "webhook" } else { "projection" };
+        let labels = |one: &Worker| [("kind", kind(one).to_owned()), ("worker", one.name.clone())];
+        let seconds = |ms: u64| Duration::from_millis(ms).as_secs_f64();
+        let projections = || workers.iter().filter(|one| one.kind() == WorkerKind::Projection);
+        self.gauge("projection_lag_seconds", "Age of the oldest event that a projection has received, and not applied", projections().map(|one| ([("worker", one.name.clone())], seconds(one.lag_ms))));
+        self.gauge("projection_parked_events", "Dead letters of a projection", projections().map(|one| ([("worker", one.name.clone())], one.parked)));
+        self.gauge("worker_silent_seconds", "Time since the last report of a webhook or a projection; 0 while it reports", workers.iter().map(|one| (labels(one), seconds(one.silent_ms))));
+        let blocked = |one: &Worker| {
+            let [kind, name] = labels(one);
+            let event = one.problem.as_ref().and_then(|problem| Dot::try_from(problem.dot.clone()?).ok());
+            ([kind, name, ("event", event.map(|dot| dot.to_string()).unwrap_or_default())], u64::from(one.problem.is_some()))
+        };
+        self.gauge("worker_blocked", "1 if a webhook or a projection reports a problem. The label `event` has the dot of the blocking event, if there is one", workers.iter().map(blocked))
     }
     pub(super) fn timers(&mut self, waiting: u64, overdue: Duration, held: Duration) {
         self.gauge("timers_held_seconds", "Age of the oldest hold on timers; 0 if they are not held", [([], held.as_secs_f64())]);

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::Stamp;
 use anabranch_core::kafka::group::SHOWN_PREFIX;
+use anabranch_core::{ShardId, Stamp};
 use anabranch_gossip::{Gossip, LinkStatus, LiveTls};
 use anabranch_proto::v1::StatusResponse;
 use prometheus_client::collector::Collector;
@@ -224,7 +224,7 @@ impl Readings {
         page.integrity(integrity.scrubbed.elapsed(), integrity.damage.is_some(), tally.repairs());
     }
 
-    /// Writes the consumer groups. Counting reads the log, so only the leader in a group's home does it.
+    /// Writes the consumer groups and the workers. Counting reads the log, so only the leader in a group's home does it.
     fn groups(&self, page: &mut Page, shard: &Shard, leads: bool) {
         let state = &**shard.state();
         let groups: Vec<_> = state.region(|region| {
@@ -250,6 +250,13 @@ impl Readings {
         page.group_lag(
             ages.chain(kafka().map(|(name, one)| (name, Duration::from_millis(one.lag_ms)))),
         );
+        page.group_failing(
+            groups.iter().map(|(name, group)| (name.clone(), group.failing().count() as u64)),
+        );
+        let mut workers = self.0.api.gateway().reported_workers().unwrap_or_default();
+        workers.dedup_by(|one, other| (one.kind, &one.name) == (other.kind, &other.name));
+        workers.truncate(if shard.id() == ShardId(0) { GROUPS_SHOWN } else { 0 });
+        page.workers(&workers);
         page.group_parked(
             groups.iter().map(|(name, group)| (name.clone(), group.parked().count() as u64)),
         )

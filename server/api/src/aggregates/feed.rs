@@ -97,6 +97,7 @@ impl Api {
         } else if cursor.shards.len() != usize::from(shards.count()) {
             return Err(wrong("belongs to an installation with another number of shards"));
         }
+        self.gateway.check_installation("cursor", &cursor.given).await.map_err(refusal_status)?;
         let mut waited = Ok(());
         for shard in shards.iter() {
             let Ok(given) = seen_in(&cursor.given, shard) else { return Ok(None) };

@@ -26,7 +26,7 @@ const KURRENTDB: [(&str, &str); 14] = [
 ];
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 59] = [
+const METHODS: [(&str, &str); 62] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -34,6 +34,9 @@ const METHODS: [(&str, &str); 59] = [
     ("Groups", "Fetch"),
     ("Groups", "Settle"),
     ("Groups", "Claim"),
+    ("Events", "Includes"),
+    ("Workers", "Report"),
+    ("Workers", "List"),
     ("Events", "GiveUp"),
     ("Groups", "Create"),
     ("Groups", "Change"),

@@ -37,8 +37,10 @@ pub async fn replaced_in(shard: &Shard, cursor: &Context) -> Result<Vec<WriteLos
 }
 
 impl Gateway {
-    /// Takes a cursor back before the replaced events that it has only passed. Refuses it if its reader was given one.
+    /// Takes a cursor back before the replaced events that it has only passed. Refuses it if its reader was given one, or
+    /// if it is of another installation.
     pub async fn resume(&self, shard: &Shard, cursor: &mut Cursor) -> Result<(), NotRead> {
+        self.check_installation("cursor", &cursor.context.given().of_shard(shard.id())).await?;
         for replaced in replaced_in(shard, &cursor.context).await? {
             if let Some(given) = replaced.within(&cursor.context.given()) {
                 return Err(self.refuse_replaced(shard, given).await.into());

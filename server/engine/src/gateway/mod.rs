@@ -37,6 +37,7 @@ mod counters;
 pub mod cursors;
 mod failure;
 mod first_release;
+mod foreign;
 pub mod forward;
 mod graves;
 mod groups;
@@ -60,6 +61,7 @@ mod topics;
 mod transactions;
 pub mod validate;
 pub mod wire;
+mod workers;
 
 pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password};
 pub use advertised::{Addresses, Advertised};
@@ -147,6 +149,7 @@ struct Inner {
     schemas: Schemas,
     definitions: Definitions,
     compared: sessions::Compared,
+    reports: parking_lot::Mutex<workers::Reports>,
     /// True until the node has written what its restore has left to it.
     is_restoring: watch::Sender<bool>,
     /// Time at which the other regions last named no node of release 0.1.
@@ -186,6 +189,7 @@ impl Gateway {
             schemas: Schemas::default(),
             definitions: Definitions::default(),
             compared: Default::default(),
+            reports: Default::default(),
             is_restoring: watch::Sender::new(false),
             no_old_node_at: Default::default(),
             stopping: CancellationToken::new(),

@@ -54,9 +54,10 @@ impl Compared {
 }
 
 impl Gateway {
-    /// Refuses a session that has seen events in whose place this region holds others. Only the events that the region
-    /// holds now are compared, so call it again after a wait.
+    /// Refuses a session of another installation, or one that has seen events in whose place this region holds others. Only
+    /// the events that the region holds now are compared, so call it again after a wait.
     pub async fn check_session(&self, seen: &Context) -> Result<(), Refusal> {
+        self.check_installation("session_token", seen).await?;
         for last in seen.last_stamps().filter(|_| !planted::is(Bug::SessionStampIgnored)) {
             let Ok(shard) = self.shards().get(last.origin.shard) else { continue };
             let Some(last) = self.inner.compared.rest_of(last) else { continue };

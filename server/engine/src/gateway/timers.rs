@@ -7,7 +7,9 @@ use std::sync::Arc;
 use anabranch_base::admission::Account;
 use anabranch_core::refusal::{Invalid, TimerState};
 use anabranch_core::sequencer::Expected;
-use anabranch_core::timer::{self, CANCELLED, DUE_MS_MAX, FIRED, PREFIX, SCHEDULED};
+use anabranch_core::timer::{
+    self, ANY, CANCEL_KEY, CANCELLED, DUE_MS_MAX, FIRED, PREFIX, SCHEDULED,
+};
 use anabranch_core::{Event, Limits, Refusal, Stamp};
 
 use super::AppendError;
@@ -22,7 +24,13 @@ pub(super) fn check(nth: usize, record: &Event, limits: &Limits) -> Result<Optio
     let Some((stream, id)) = timer::parts(&record.stream) else {
         return wrong("stream", "begins with '$', so it can have no timer");
     };
-    check_group(&format!("events[{nth}].timer"), id)?;
+    let id = match record.metadata.get(CANCEL_KEY) {
+        Some(named) if id == ANY && record.kind == CANCELLED => named,
+        _ => id,
+    };
+    if id != ANY || record.kind != CANCELLED {
+        check_group(&format!("events[{nth}].timer"), id)?;
+    }
     let room = limits.name_bytes.saturating_sub(PREFIX.len() + 1);
     if stream.len() + id.len() > room {
         return wrong("timer", &format!("may have at most {room} bytes together with its stream"));

@@ -11,7 +11,7 @@ use anabranch_core::region::Receipt;
 use anabranch_core::sequencer::Finding;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::stamp::ClockBehind;
-use anabranch_core::{Context, Refusal, SessionToken, Stamp};
+use anabranch_core::{Context, Limits, Refusal, SessionToken, Stamp, timer};
 use anabranch_log::Lack;
 use anabranch_raft::{Leadership, Node};
 use anabranch_views::read::last_stamps;
@@ -291,13 +291,16 @@ pub(super) fn weight(submission: &Submission) -> usize {
         let texts = event.stream.len() + event.kind.len();
         64 + texts + event.payload.len() + event.metadata.iter().map(entry).sum::<usize>()
     };
+    let events = &submission.request.events;
+    let cancelled = events.iter().map(Event::may_cancel).sum::<usize>().min(timer::CANCELLED_MAX);
     // JSON takes up to six bytes for one.
     let condition = |Condition { query, within, .. }: &Condition| {
         let names = query.names().chain([within.name()]).map(|name| 6 * name.len() + 3);
         64 + 24 * query.items.len() + names.sum::<usize>()
     };
     64 + submission.condition.as_deref().map_or(0, condition)
-        + submission.request.events.iter().map(event).sum::<usize>()
+        + events.iter().map(event).sum::<usize>()
+        + cancelled * (128 + Limits::DEFAULT.name_bytes)
 }
 
 fn stopped() -> AppendError {

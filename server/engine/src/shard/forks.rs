@@ -73,6 +73,11 @@ impl Heads {
         ShardId(self.shard)
     }
 
+    /// Returns true if the sender's log has a history of the origin.
+    pub(crate) fn has(&self, origin: &Origin) -> bool {
+        self.ends.iter().any(|(known, ..)| known == origin)
+    }
+
     fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         out.put_varint(self.shard.into());

@@ -1,8 +1,9 @@
 //! Consumer groups, as this region knows them.
 
+use anabranch_proto::v1::workers_client::WorkersClient;
 use anabranch_proto::v1::{
     DescribeGroupRequest, GroupSummary, KafkaGroup, ListGroupsRequest, ListKafkaGroupsRequest,
-    ParkedEvent,
+    ListWorkersRequest, ParkedEvent, Worker, WorkerKind,
 };
 use serde_json::{Value, json};
 
@@ -24,12 +25,29 @@ pub(super) async fn list(data: Data, asked: Asked) -> Answer {
         group: asked.text("kafka"),
     };
     let kafka = data.groups().list_kafka(request).await?.into_inner().groups;
+    // Without a leader, the page still shows what this node knows.
+    let workers = WorkersClient::new(data.services).list(ListWorkersRequest::default()).await;
+    let workers = workers.map(|listed| listed.into_inner().workers).unwrap_or_default();
     Ok(Json(json!({
+        "workers": workers.iter().map(of_worker).collect::<Value>(),
         "groups": groups.into_iter().map(shown).collect::<Value>(),
         "next": next,
         "kafka": kafka.iter().map(of_kafka).collect::<Value>(),
         "kafkaNext": kafka.get(PAGE as usize - 1).map(|last| &last.group),
     })))
+}
+
+fn of_worker(worker: &Worker) -> Value {
+    let problem = worker.problem.as_ref();
+    json!({
+        "name": worker.name,
+        "projection": worker.kind() == WorkerKind::Projection,
+        "events": worker.lag_events,
+        "ms": worker.lag_ms,
+        "parked": worker.parked,
+        "silentMs": worker.silent_ms,
+        "problem": problem.map(|one| json!({ "reason": one.reason, "stream": one.stream, "type": one.r#type })),
+    })
 }
 
 fn of_kafka(group: &KafkaGroup) -> Value {

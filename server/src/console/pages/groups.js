@@ -1,4 +1,4 @@
-// Consumer groups: all of them, or one with its lag and the actions of an operator.
+// Consumer groups and projections: all of them, or one group with its lag and the actions of an operator.
 
 import { h } from "./dom.js";
 import { address, ask, bytes, command, count, empty, failed, head, number, problem, region, send, span } from "./say.js";
@@ -45,17 +45,37 @@ export function page({ draw, asked, overview }) {
 const headline = (text, ...more) => h("header", { class: "headline" }, h("h1", {}, text), h("p", {}, more));
 const dispatcher = (group) => (group.regional ? "each region" : region(group.home));
 
-const all = ({ groups, next, kafka, kafkaNext }) => [
+// Returns the reason why a worker does not go on.
+const trouble = ({ silentMs, problem: blocked } = {}) => [
+  silentMs > 0 && `Silent for ${span(silentMs)}. `,
+  Boolean(blocked?.stream) && [blocked.type, " in ", h("a", { href: address("/streams", { stream: blocked.stream }) }, blocked.stream), ": "],
+  blocked?.reason,
+];
+
+function groupRow(group, workers) {
+  const worker = workers.find(({ name, projection }) => name === group.name && !projection);
+  return h("tr", {},
+    h("td", {}, h("a", { href: address("/groups", { group: group.name }) }, group.name)),
+    h("td", { class: "wide" }, dispatcher(group)),
+    h("td", { class: "number" }, worker && number(worker.events)),
+    h("td", { class: "number" }, number(group.parked)),
+    h("td", {}, trouble(worker)));
+}
+
+const projections = (workers) => workers.length > 0 && h("section", { "data-key": "projections" },
+  h("h2", {}, "Projections"),
+  grid([["Projection"], ["Lag", "number"], ["Parked", "number"], ["Problem"]],
+    workers.map((worker) => [worker.name, span(worker.ms), worker.parked, trouble(worker)])));
+
+const all = ({ groups, workers, next, kafka, kafkaNext }) => [
   headline("Consumer groups", "The consumers of a group share its events, and each stream stays in order."),
   groups.length
     ? h("table", { class: "rows" },
-      head(["Group"], ["Delivered by"], ["Parked", "number"]),
-      h("tbody", {}, groups.map((group) => h("tr", {},
-        h("td", {}, h("a", { href: address("/groups", { group: group.name }) }, group.name)),
-        h("td", {}, dispatcher(group)),
-        h("td", { class: "number" }, number(group.parked))))))
+      head(["Group"], ["Delivered by", "wide"], ["Lag", "number"], ["Parked", "number"], ["Problem"]),
+      h("tbody", {}, groups.map((group) => groupRow(group, workers))))
     : kafka.length === 0 && empty("There are no groups here", command("anabranch groups create billing --category order")),
   next && h("p", {}, h("a", { href: address("/groups", { after: next }) }, "More groups")),
+  projections(workers.filter((worker) => worker.projection)),
   kafka.length > 0 && h("section", { "data-key": "kafka" },
     h("h2", {}, "Groups of Kafka's clients"),
     grid([["Group"], ["Home"], ["State", "wide"], ["Members", "number"], ["Lag", "number"]], kafka.map((group) =>

@@ -115,6 +115,44 @@ impl Gateway {
         }
     }
 
+    /// Fires the timers of a shard that are due `within` this time now, for tests of applications. With a `stream`, it fires
+    /// only the timers of that one. Returns their number, which is 0 unless this node leads.
+    ///
+    /// # Errors
+    /// The reason why some have not fired. Others may have.
+    pub async fn fire_early(
+        &self,
+        shard: &Shard,
+        within: Duration,
+        stream: Option<&str>,
+    ) -> Result<usize, String> {
+        if !shard.raft().leadership().borrow().ready {
+            return Ok(0);
+        }
+        shard.timers().reached(shard.state().region(Region::position)).await;
+        let now_ms = self.clock().unix_ms();
+        let until_ms = now_ms.saturating_add(within.as_millis().try_into().unwrap_or(u64::MAX));
+        let mut sweep = Sweep::default();
+        let mut fired = 0;
+        loop {
+            let (of, first) = (shard.clone(), sweep.next);
+            let found = blocking(move || next_batch(&of, first, until_ms)).await;
+            let (mut batch, Some(last)) = found.map_err(|error| error.to_string())? else {
+                return Ok(fired);
+            };
+            batch.retain(|timer| stream.is_none_or(|stream| timer.name().0 == stream));
+            batch.iter_mut().for_each(|timer| timer.place.due_ms = timer.place.due_ms.min(now_ms));
+            if !batch.is_empty() {
+                sweep.holds = self.check_not_held(shard).await?;
+                fired += self.fire_each(shard, &batch, &mut sweep).await?;
+            }
+            if let Some(stuck) = sweep.logged {
+                return Err(format!("{stuck} cannot fire yet"));
+            }
+            sweep.next = last.next();
+        }
+    }
+
     /// Fails while timers must wait. Otherwise returns the number of the records of holds.
     async fn check_not_held(&self, shard: &Shard) -> Result<u64, String> {
         if self.is_restoring() || !shard.awaited_since_start().is_empty() {
