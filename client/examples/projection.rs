@@ -8,7 +8,9 @@
 
 mod shared;
 
-use anabranch_client::{Event, ReadModel};
+use std::time::Duration;
+
+use anabranch_client::{Event, OnError, ReadModel};
 use anyhow::{Context, Result};
 use tokio_postgres::NoTls;
 
@@ -45,6 +47,15 @@ impl ReadModel for Balances {
         }
         Ok(())
     }
+
+    /// An event that cannot be decoded becomes a dead letter. An error of the database ends the program.
+    fn on_error(&mut self, _: &Event, error: &anyhow::Error) -> OnError {
+        if error.is::<tokio_postgres::Error>() {
+            OnError::Stop
+        } else {
+            OnError::Park(error.to_string())
+        }
+    }
 }
 
 #[tokio::main]
@@ -53,5 +64,6 @@ async fn main() -> Result<()> {
     let url = std::env::var("DATABASE_URL").context("read DATABASE_URL")?;
     let (db, connection) = tokio_postgres::connect(&url, NoTls).await?;
     tokio::spawn(connection);
-    client.projection("balances").category("account").run(Balances(db)).await
+    let projection = client.projection("balances").category("account");
+    projection.frozen_after(Duration::from_secs(5)).run(Balances(db)).await
 }

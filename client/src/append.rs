@@ -615,6 +615,7 @@ impl Sending {
         let response = match timeout(limit, self.ask(node, limit)).await {
             Ok(Ok(response)) => response,
             Ok(Err(status)) => {
+                node.failed(self.client.dialer(), &status);
                 self.learn(leader_in(status.metadata()), node);
                 return Err(Failure::of(status, &self.retry_key));
             }

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::ProducerId;
@@ -143,7 +144,18 @@ impl Builder {
     /// Sets the client's own certificate and key (PEM).
     pub fn identity_pem(mut self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         let identity = (certificate.as_ref().to_vec(), key.as_ref().to_vec());
-        self.tls.get_or_insert_default().identity = Some(identity);
+        self.tls.get_or_insert_default().identity = Some(Arc::new(move || identity.clone()));
+        self
+    }
+    /// Does as [`identity_pem`](Self::identity_pem), for a certificate that is renewed. The client calls `newest` again
+    /// after a connection has failed.
+    pub fn renewed_identity_pem(
+        mut self,
+        newest: impl Fn() -> (Vec<u8>, Vec<u8>) + Send + Sync + 'static,
+    ) -> Self {
+        let tls = self.tls.get_or_insert_default();
+        tls.identity = Some(Arc::new(newest));
+        tls.is_renewed = true;
         self
     }
     /// Sends a password or a token with each call. This needs TLS.

@@ -274,7 +274,10 @@ impl Client {
                     route.settled(self);
                     return Ok(answer.into_inner());
                 }
-                Ok(Ok(Err(status))) => ReadFailure::of(status),
+                Ok(Ok(Err(status))) => {
+                    node.failed(self.dialer(), &status);
+                    ReadFailure::of(status)
+                }
                 Err(silent) => silent,
                 Ok(Err(_)) => {
                     node.renew(self.dialer());

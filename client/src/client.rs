@@ -48,6 +48,7 @@ impl Options {
 pub struct Client {
     shared: Arc<Shared>,
     base: Arc<Base>,
+    session: Session,
     traceparent: Option<Arc<str>>,
 }
 
@@ -55,7 +56,6 @@ struct Shared {
     regions: Vec<Region>,
     dialer: Dialer,
     options: Options,
-    session: Session,
     /// Producers for appends that wait only for this region (`near`) or also for others (`far`).
     /// Appends that wait for other regions take long. With a shared window of sequences, they would hold
     /// up the others.
@@ -79,8 +79,8 @@ impl Client {
         rng: SmallRng,
     ) -> Self {
         let rng = Mutex::new(rng);
-        let shared = Arc::new(Shared { regions, dialer, options, session, near, far, rng });
-        Self { shared, base: Arc::new(Base::new(0)), traceparent: None }
+        let shared = Arc::new(Shared { regions, dialer, options, near, far, rng });
+        Self { shared, base: Arc::new(Base::new(0)), session, traceparent: None }
     }
 
     /// Returns a client that works in another of the configured regions and shares this client's session.
@@ -97,6 +97,12 @@ impl Client {
     /// the key `traceparent`.
     pub fn in_trace(&self, traceparent: &str) -> Self {
         Self { traceparent: Some(traceparent.into()), ..self.clone() }
+    }
+
+    /// Returns a client with another session. It shares the connections with this client, so making one for each request
+    /// is cheap.
+    pub fn with_session(&self, session: Session) -> Self {
+        Self { session, ..self.clone() }
     }
 
     /// Appends one or more events to `stream`.
@@ -133,7 +139,7 @@ impl Client {
 
     /// Returns the session, which covers everything that this client has written and seen.
     pub fn session(&self) -> &Session {
-        &self.shared.session
+        &self.session
     }
 
     /// Returns a new producer with a random id and epoch 1.

@@ -175,8 +175,9 @@ impl Open {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let opening = async {
-            let mut stream =
-                events.read(request).await.map_err(ReadFailure::of)?.into_inner().peekable();
+            let opened = events.read(request).await;
+            let opened = opened.inspect_err(|status| node.failed(client.dialer(), status));
+            let mut stream = opened.map_err(ReadFailure::of)?.into_inner().peekable();
             // A node with a slow disk accepts the call at once.
             if client.options().hedge_after.is_some()
                 && let Some(Err(status)) = Pin::new(&mut stream).peek().await

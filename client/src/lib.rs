@@ -83,6 +83,7 @@ mod transactions;
 mod typed;
 mod update;
 mod watchdog;
+mod workers;
 
 pub use aggregates::field::{self, Element, Field};
 pub use aggregates::{
@@ -125,7 +126,10 @@ pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
 pub use health::status_of_leader;
 pub use login::{Channel, Login};
 pub use producer::Producer;
-pub use projection::{AggregateModel, AggregateProjection, Projection, ProjectionError, ReadModel};
+pub use projection::{
+    AggregateModel, AggregateProjection, OnError, Projection, ProjectionError, ProjectionStatus,
+    ReadModel,
+};
 pub use query::{Condition, EventQuery};
 pub use read::{Events, Filter, From, Read};
 pub use residency::{Placeholder, ResidencyError, ResidencyRule, SetResidency};
@@ -134,9 +138,11 @@ pub use session::{BadToken, Session};
 pub use state_cache::StateCache;
 pub use streams::{ListedStream, StreamPage, Streams};
 pub use subscribe::{Message, Subscribe, Subscription};
-pub use timers::cancel_timer;
+pub use timers::{cancel_timer, cancel_timer_if_waiting, cancel_timers};
 #[doc(hidden)]
 pub use tls::system_roots;
 /// Status codes of refusals.
 pub use tonic::Code;
 pub use update::{Update, UpdateError};
+#[doc(hidden)]
+pub use workers::Reporter;

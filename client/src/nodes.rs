@@ -145,6 +145,13 @@ impl Node {
         }
         Ok(answer)
     }
+    /// Takes a failed call. If the connection was refused, the next one shows the newest certificate.
+    pub(crate) fn failed(&self, dialer: &Dialer, status: &Status) {
+        let is_of_transport = std::error::Error::source(status).is_some();
+        if is_of_transport && dialer.tls.as_ref().is_some_and(|tls| tls.is_renewed) {
+            self.renew(dialer);
+        }
+    }
     /// Replaces a connection that may hang. Calls that already use the old one may still finish.
     pub(crate) fn renew(&self, dialer: &Dialer) {
         if let Ok(channel) = dialer.channel(&self.address) {

@@ -4,28 +4,41 @@
 //! copies safe, and also a commit whose outcome was unknown.
 
 mod aggregates;
+mod events;
 mod row;
+mod status;
 
 use std::time::Duration;
 
+use anabranch_core::atlas::access::FORGOTTEN;
+use anabranch_core::refusal::WriteLost;
 use anabranch_core::{Cursor, ReadOrder};
-use futures_util::FutureExt;
-use tokio::time::{Instant, sleep};
+use anabranch_proto::v1;
+use anabranch_proto::v1::events_client::EventsClient;
+use anabranch_proto::v1::read_request::{All, From as WireFrom, Target};
+use anabranch_proto::v1::read_response::Frame;
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Response};
 
 use crate::client::Client;
 use crate::error::ReadError;
 use crate::event::Event;
-use crate::read::{Filter, From};
-use crate::subscribe::Message;
+use crate::read::Filter;
 pub use aggregates::{AggregateModel, AggregateProjection};
-use row::{CHECK, IfKnown, Row, TABLE, decode, encode};
+use events::{Follower, Model};
+use row::{IfKnown, Place, Rows, Settings, decode};
+use status::Monitor;
+pub use status::ProjectionStatus;
 
-/// Most events in one transaction, and in one look at the events that wait.
+/// Most events in one transaction.
 const BATCH: usize = 1_000;
-/// Time after which a cursor is saved although it has passed no selected event.
-const SAVE_IDLE: Duration = Duration::from_secs(10);
 /// Pause of a copy that another one has overtaken.
 const STAND_BY: Duration = Duration::from_secs(1);
+/// First and longest pause between two looks of `wait`.
+const LOOK_FIRST: Duration = Duration::from_millis(2);
+const LOOK_MAX: Duration = Duration::from_millis(200);
+const NO_NODE: &str = "no node answers; trying again";
 
 /// Tables in SQLite or PostgreSQL, with a connection of their own. `examples/projection.rs` has one.
 pub trait ReadModel: Send {
@@ -41,6 +54,43 @@ pub trait ReadModel: Send {
     fn reset(&mut self) -> impl Future<Output = Result<(), Self::Error>> + Send;
     /// Changes the tables by one event. It runs within a transaction, which it must not end.
     fn apply(&mut self, event: &Event) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    /// Returns true for an error that passes by itself, such as a lock or a deadlock. The transaction is then repeated.
+    fn is_busy(&self, _error: &Self::Error) -> bool {
+        false
+    }
+    /// Decides about an event for which [`apply`](Self::apply) has failed. It may be asked twice.
+    fn on_error(&mut self, _event: &Event, _error: &Self::Error) -> OnError {
+        OnError::Stop
+    }
+    /// Removes the effects of lost events, within the transaction that takes them out of the cursor. Returns false if the
+    /// model cannot do that. The projection then ends with [`ReadError::WriteLost`].
+    fn undo(
+        &mut self,
+        _lost: &[WriteLost],
+    ) -> impl Future<Output = Result<bool, Self::Error>> + Send {
+        async { Ok(false) }
+    }
+    /// Erases the rows of a forgotten subject, within a transaction. See [`Projection::with_forgetting`].
+    fn forget(&mut self, _subject: &str) -> impl Future<Output = Result<(), Self::Error>> + Send {
+        async { Ok(()) }
+    }
+    /// Makes queries use these tables, within a transaction. See [`Projection::replaces`].
+    fn switch(&mut self) -> impl Future<Output = Result<(), Self::Error>> + Send {
+        async { Ok(()) }
+    }
+}
+
+/// Fate of an event that a [`ReadModel`] could not apply. Its changes to the tables are rolled back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnError {
+    /// The projection ends with the error. [`Projection::status`] names the event.
+    Stop,
+    /// The projection continues without it.
+    Skip,
+    /// It gets a row with this reason in the table `anabranch_dead_letters`, and the projection continues.
+    Park(String),
 }
 
 /// Reasons why a projection fails, apart from its database.
@@ -65,11 +115,14 @@ pub enum ProjectionError {
 #[must_use = "a projection does nothing until it is run"]
 pub struct Projection {
     client: Client,
-    name: String,
+    rows: Settings,
     category: Option<String>,
     filter: Filter,
     order: ReadOrder,
     upcast: bool,
+    give_up_after: Option<Duration>,
+    replaces: Option<String>,
+    monitor: Monitor,
 }
 
 impl Client {
@@ -77,11 +130,19 @@ impl Client {
     pub fn projection(&self, name: impl Into<String>) -> Projection {
         Projection {
             client: self.clone(),
-            name: name.into(),
+            rows: Settings {
+                name: name.into(),
+                has_dead_letters: true,
+                forgets: false,
+                frozen_after: None,
+            },
             category: None,
             filter: Filter::new(),
             order: ReadOrder::Regional,
             upcast: false,
+            give_up_after: None,
+            replaces: None,
+            monitor: Monitor::default(),
         }
     }
 }
@@ -103,17 +164,43 @@ impl Projection {
     pub fn upcast(self, upcast: bool) -> Self {
         Self { upcast, ..self }
     }
+    /// Gives up the events that the region has lacked for this time, and calls [`ReadModel::undo`] for them. By default,
+    /// the projection waits until their region is back or removed.
+    pub fn give_up_after(self, patience: Duration) -> Self {
+        Self { give_up_after: Some(patience), ..self }
+    }
+    /// Calls [`ReadModel::forget`] for each forgotten subject. This needs the permission `read $forgotten`.
+    pub fn with_forgetting(self) -> Self {
+        Self { rows: Settings { forgets: true, ..self.rows }, ..self }
+    }
+    /// Takes the place of another projection once this one has caught up: it calls [`ReadModel::switch`], and the other
+    /// one ends.
+    pub fn replaces(self, name: impl Into<String>) -> Self {
+        Self { replaces: Some(name.into()), ..self }
+    }
+    /// Lets PostgreSQL end a transaction that is idle for this time, so that a frozen copy does not block the others. It
+    /// must be longer than any pause within [`ReadModel::apply`]. SQLite refuses it.
+    pub fn frozen_after(self, idle: Duration) -> Self {
+        Self { rows: Settings { frozen_after: Some(idle), ..self.rows }, ..self }
+    }
 
-    /// Applies events until the future is dropped. The model is dropped with it, which ends an open transaction.
+    /// Applies events until the future is dropped, or until another projection [replaces](Self::replaces) this one. The
+    /// model is dropped with it, which ends an open transaction.
     ///
     /// # Errors
     /// Those of the model, and those of a subscription. Run it again with a new connection.
     pub async fn run<M: ReadModel>(&self, mut model: M) -> Result<(), M::Error> {
-        self.prepare(&mut model, IfKnown::Keep).await?;
-        loop {
-            self.follow(&mut model).await?;
-            sleep(STAND_BY).await;
+        if self.replaces.as_ref() == Some(&self.rows.name) {
+            return Err(invalid("replaces", "names the projection itself").into());
         }
+        let follower = Follower::new(self, Rows::new(Model(&mut model), &self.rows)?);
+        let named = (&*self.rows.name, self.category.as_deref().unwrap_or_default());
+        self.monitor.report_during(&self.client, named, follower.run()).await
+    }
+
+    /// Returns the lag and the problem of the copy that this projection, or a clone of it, runs.
+    pub fn status(&self) -> ProjectionStatus {
+        self.monitor.status()
     }
 
     /// Empties the read model. A projection that runs then applies all events again.
@@ -121,11 +208,11 @@ impl Projection {
     /// # Errors
     /// Those of the model.
     pub async fn rebuild<M: ReadModel>(&self, mut model: M) -> Result<(), M::Error> {
-        self.prepare(&mut model, IfKnown::Clear).await
+        Rows::new(Model(&mut model), &self.rows)?.prepare(IfKnown::Clear).await
     }
 
-    /// Waits until the read model has all events of the client's [session](Client::session). The projection may run
-    /// in another process, but must have run before.
+    /// Waits until the read model has all events of the client's [session](Client::session). It only reads. The projection
+    /// may run in another process, but must have run before.
     ///
     /// # Errors
     /// [`ProjectionError::Behind`] after the client's timeout.
@@ -135,122 +222,81 @@ impl Projection {
                 invalid("order", "is global, but only the regional order can be awaited").into()
             );
         }
-        let session = self.client.session().seen();
-        let began = Instant::now();
-        let mut pause = Duration::from_millis(2);
-        loop {
-            let cursor = self.cursor(&self.saved(model).await?)?;
-            if cursor.context.covers(&session) {
-                return Ok(());
+        let mut rows = Rows::new(Model(model), &self.rows)?;
+        let session = self.client.session().token();
+        let waiting = async {
+            let mut pause = LOOK_FIRST;
+            while !self.has(rows.served().await?, &session).await? {
+                sleep(pause).await;
+                pause = (pause * 2).min(LOOK_MAX);
             }
-            // The cursor moves only now and then over events that are not selected.
-            let read = match &self.category {
-                Some(category) => self.client.read_category(category),
-                None => self.client.read_all(),
-            };
-            let read =
-                read.filter(self.filter.clone()).upcast(self.upcast).from(From::Cursor(cursor));
-            let waiting =
-                read.limit(BATCH as u64).collect().await.map_err(ProjectionError::Read)?;
-            if waiting.len() < BATCH && !waiting.iter().any(|event| session.covers_dot(&event.dot))
-            {
-                return Ok(());
-            }
-            let waited = began.elapsed();
-            if waited >= self.client.options().timeout {
-                return Err(ProjectionError::Behind { name: self.name.clone(), waited }.into());
-            }
-            sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(200));
-        }
-    }
-
-    /// Resets the model if its row is new, or is cleared.
-    async fn prepare<M: ReadModel>(&self, model: &mut M, known: IfKnown) -> Result<(), M::Error> {
-        let insert = Row::named(&self.name)?.insert(known);
-        // In PostgreSQL, this fails if another copy creates the table at the same time.
-        if model.query(TABLE).await.is_err() {
-            model.query(TABLE).await?;
-        }
-        model.query("BEGIN").await?;
-        if model.query(&insert).await?.is_some() {
-            model.reset().await?;
-        }
-        model.query("COMMIT").await.map(drop)
-    }
-
-    /// Applies events until another copy or a rebuild moves the cursor.
-    async fn follow<M: ReadModel>(&self, model: &mut M) -> Result<(), M::Error> {
-        let mut saved = self.saved(model).await?;
-        let mut saved_at = Instant::now();
-        let subscribe = match &self.category {
-            Some(category) => self.client.subscribe_category(category),
-            None => self.client.subscribe_all(),
+            Ok(())
         };
-        let subscribe =
-            subscribe.filter(self.filter.clone()).upcast(self.upcast).payloads_required(true);
-        let mut subscription = subscribe.from(From::Cursor(self.cursor(&saved)?)).start();
-        while let Some(first) = subscription.next().await {
-            let mut events = Vec::new();
-            let mut next = Some(first);
-            while let Some(message) = next {
-                if let Message::Event(event) = message.map_err(ProjectionError::Read)? {
-                    events.push(event);
+        in_time(&self.client, &self.rows.name, waiting).await
+    }
+
+    /// Returns true if tables at this place have the events and the forgettings of a session token.
+    async fn has(&self, place: Place, session: &Bytes) -> Result<bool, ProjectionError> {
+        let read = |target, saved: &str| {
+            Ok::<_, ProjectionError>(v1::ReadRequest {
+                target: Some(target),
+                from: Some(WireFrom::Cursor(cursor_in(decode(saved)?, self.order)?.encode())),
+                session_token: session.clone(),
+                ..v1::ReadRequest::default()
+            })
+        };
+        if let Some(saved) = &place.forgotten
+            && !self.includes(&read(Target::Category(FORGOTTEN.to_owned()), saved)?).await?
+        {
+            return Ok(false);
+        }
+        let target = self.category.clone().map_or(Target::All(All {}), Target::Category);
+        let (filter, upcast) = (Some(self.filter.clone().into_wire()), self.upcast);
+        self.includes(&v1::ReadRequest { filter, upcast, ..read(target, &place.cursor)? }).await
+    }
+
+    /// Returns true if the cursor of a read is past the events of its session.
+    async fn includes(&self, read: &v1::ReadRequest) -> Result<bool, ProjectionError> {
+        let ask = |channel| async {
+            let mut events = EventsClient::new(channel);
+            match events.includes(v1::IncludesRequest { read: Some(read.clone()) }).await {
+                // Release 0.4.0 can only tell whether any event waits.
+                Err(status) if status.code() == Code::Unimplemented => {
+                    let first = v1::ReadRequest { max_events: 1, ..read.clone() };
+                    let mut frames = events.read(first).await?.into_inner();
+                    while let Some(response) = frames.message().await? {
+                        if matches!(response.frame, Some(Frame::Batch(batch)) if !batch.events.is_empty())
+                        {
+                            return Ok(Response::new(false));
+                        }
+                    }
+                    Ok(Response::new(true))
                 }
-                next = (events.len() < BATCH)
-                    .then(|| subscription.next().now_or_never())
-                    .flatten()
-                    .flatten();
+                answer => Ok(answer?.map(|answer| answer.includes_session)),
             }
-            let cursor = subscription.cursor().expect("it began at a cursor");
-            let cursor = encode(&cursor.encode());
-            if events.is_empty() && (cursor == saved || saved_at.elapsed() < SAVE_IDLE) {
-                if self.saved(model).await? != saved {
-                    break;
-                }
-            } else if self.commit(model, &saved, &cursor, &events).await? {
-                (saved, saved_at) = (cursor, Instant::now());
-            } else {
-                break;
-            }
-        }
-        Ok(())
+        };
+        Ok(self.client.ask(self.client.asking(true), ask).await?)
     }
+}
 
-    /// Returns false, and changes nothing, if the cursor is not at `old`.
-    async fn commit<M: ReadModel>(
-        &self,
-        model: &mut M,
-        old: &str,
-        new: &str,
-        events: &[Event],
-    ) -> Result<bool, M::Error> {
-        let update = Row::named(&self.name)?.update(old, new);
-        model.query("BEGIN").await?;
-        let is_moved = model.query(&update).await?.is_some();
-        if is_moved {
-            for event in events {
-                model.apply(event).await?;
-            }
-        }
-        model.query(CHECK).await?;
-        model.query("COMMIT").await.map(|_| is_moved)
-    }
+/// Ends a wait after the client's timeout.
+async fn in_time<E: std::convert::From<ProjectionError>>(
+    client: &Client,
+    name: &str,
+    waiting: impl Future<Output = Result<(), E>>,
+) -> Result<(), E> {
+    let waited = client.options().timeout;
+    let behind = |_| Err(ProjectionError::Behind { name: name.to_owned(), waited }.into());
+    timeout(waited, waiting).await.unwrap_or_else(behind)
+}
 
-    async fn saved<M: ReadModel>(&self, model: &mut M) -> Result<String, M::Error> {
-        let saved = model.query(&Row::named(&self.name)?.select()).await?;
-        Ok(saved.ok_or_else(row::missing)?)
+fn cursor_in(saved: Bytes, order: ReadOrder) -> Result<Cursor, ProjectionError> {
+    if saved.is_empty() {
+        return Ok(Cursor::start(order));
     }
-
-    fn cursor(&self, saved: &str) -> Result<Cursor, ProjectionError> {
-        if saved.is_empty() {
-            return Ok(Cursor::start(self.order));
-        }
-        let cursor = Cursor::decode(decode(saved)?).ok();
-        cursor.filter(|cursor| cursor.order == self.order).ok_or_else(|| {
-            invalid("cursor", "is damaged, or of another order; rebuild the projection")
-        })
-    }
+    let cursor = Cursor::decode(saved).ok().filter(|cursor| cursor.order == order);
+    cursor
+        .ok_or_else(|| invalid("cursor", "is damaged, or of another order; rebuild the projection"))
 }
 
 fn invalid(field: &str, problem: &str) -> ProjectionError {

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use anabranch_core::Refusal;
 use anabranch_core::refusal::TimerState;
-use anabranch_core::timer::{AFTER_KEY, AT_KEY, CANCEL_KEY, ID_KEY, TYPE_KEY};
+use anabranch_core::timer::{AFTER_KEY, ANY, AT_KEY, CANCEL_KEY, ID_KEY, TYPE_KEY};
 use anabranch_proto::v1;
 use anabranch_proto::v1::timers_client::TimersClient;
 
@@ -38,6 +38,16 @@ impl NewEvent {
 /// If the timer no longer waits, the whole append is refused, and [`AppendError::timer_state`] tells why.
 pub fn cancel_timer(timer: impl Into<String>) -> NewEvent {
     event("").metadata(ID_KEY, timer).metadata(CANCEL_KEY, "")
+}
+
+/// Does as [`cancel_timer`], but the append is also written if the timer has ended, or was never scheduled.
+pub fn cancel_timer_if_waiting(timer: impl Into<String>) -> NewEvent {
+    event("").metadata(ID_KEY, ANY).metadata(CANCEL_KEY, timer)
+}
+
+/// Returns the cancellation of all timers of a stream that wait, at most 1,000. Timers that the same append schedules stay.
+pub fn cancel_timers() -> NewEvent {
+    cancel_timer_if_waiting(ANY)
 }
 
 impl AppendError {

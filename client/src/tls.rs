@@ -28,8 +28,13 @@ pub(crate) struct Tls {
     /// Name in the nodes' certificates, if it differs from their hosts.
     pub(crate) domain: Option<String>,
     /// Certificate and key of the client.
-    pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
+    pub(crate) identity: Option<Arc<ReadIdentity>>,
+    /// True if the identity can change.
+    pub(crate) is_renewed: bool,
 }
+
+/// Source of the client's certificate and key.
+pub(crate) type ReadIdentity = dyn Fn() -> (Vec<u8>, Vec<u8>) + Send + Sync;
 
 impl Tls {
     /// Returns the system's authorities, unless others were given.
@@ -44,7 +49,7 @@ impl Tls {
         if let Some(domain) = &self.domain {
             config = config.domain_name(domain);
         }
-        if let Some((certificate, key)) = &self.identity {
+        if let Some((certificate, key)) = self.identity.as_ref().map(|read| read()) {
             config = config.identity(Identity::from_pem(certificate, key));
         }
         config
@@ -62,6 +67,7 @@ impl Tls {
     }
 
     fn for_lanes(&self) -> Result<ClientConfig, tonic::codegen::StdError> {
+        let identity = self.identity.as_ref().map(|read| read());
         let certificates = |pem| CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
         let mut roots = RootCertStore { roots: self.default_roots() };
         for pem in &self.authorities {
@@ -71,7 +77,7 @@ impl Tls {
             ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
                 .with_safe_default_protocol_versions()?
                 .with_root_certificates(roots);
-        Ok(match &self.identity {
+        Ok(match &identity {
             Some((chain, key)) => config
                 .with_client_auth_cert(certificates(chain)?, PrivateKeyDer::from_pem_slice(key)?)?,
             None => config.with_no_client_auth(),

@@ -1,12 +1,13 @@
 //! The loop of a member. Fetching, handling and settling run beside each other, in the caller's task.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::groups::{HELD_MAX, Outcome, Why};
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -24,6 +25,7 @@ pub struct Consume<H> {
     member: Member,
     handler: H,
     at_once: usize,
+    problem: watch::Sender<Option<Arc<ReadError>>>,
 }
 
 impl Group {
@@ -35,7 +37,7 @@ impl Group {
         H: Fn(Delivery) -> F,
         F: Future<Output = Outcome>,
     {
-        Consume { member: self.member(), handler, at_once: 16 }
+        Consume { member: self.member(), handler, at_once: 16, problem: watch::Sender::default() }
     }
 }
 
@@ -43,6 +45,12 @@ impl<H: Fn(Delivery) -> F, F: Future<Output = Outcome>> Consume<H> {
     /// Sets the number of events that are handled at the same time, from 1 to 500. The default is 16.
     pub fn at_once(self, events: usize) -> Self {
         Self { at_once: events.clamp(1, HELD_MAX), ..self }
+    }
+
+    /// Returns a watch on the error after which the member keeps trying. It is `None` while nodes answer.
+    #[doc(hidden)]
+    pub fn problems(&self) -> watch::Receiver<Option<Arc<ReadError>>> {
+        self.problem.subscribe()
     }
 
     /// Runs until `stop` is done. Then lets the handlers finish, settles their events, and leaves the group.
@@ -90,8 +98,11 @@ impl<H: Fn(Delivery) -> F, F: Future<Output = Outcome>> Consume<H> {
                 }
             }
             match self.member.fetch(credits).await {
-                Ok(deliveries) => drop(fetched.send(deliveries)),
-                Err(error) if may_pass(&error) => pause_after(&error).await,
+                Ok(deliveries) => {
+                    self.problem.send_if_modified(|problem| problem.take().is_some());
+                    drop(fetched.send(deliveries));
+                }
+                Err(error) if may_pass(&error) => self.pause_after(error).await,
                 Err(error) => return error,
             }
         }
@@ -148,12 +159,18 @@ impl<H: Fn(Delivery) -> F, F: Future<Output = Outcome>> Consume<H> {
                 if !may_pass(&error) || stop.clone().now_or_never().is_some() {
                     return Err(error);
                 }
-                pause_after(&error).await;
+                self.pause_after(error).await;
             }
             batch.clear();
             freed.notify_one();
         }
         Ok(())
+    }
+
+    async fn pause_after(&self, error: ReadError) {
+        tracing::warn!(%error, "a member of a group cannot work now, and keeps trying");
+        self.problem.send_replace(Some(Arc::new(error)));
+        sleep(PAUSE).await;
     }
 }
 
@@ -164,9 +181,4 @@ fn may_pass(error: &ReadError) -> bool {
         ReadError::Refused { code, .. } => *code == Code::Unavailable,
         other => other.retryable(),
     }
-}
-
-async fn pause_after(error: &ReadError) {
-    tracing::warn!(%error, "a member of a group cannot work now, and keeps trying");
-    sleep(PAUSE).await;
 }

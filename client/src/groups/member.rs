@@ -1,14 +1,15 @@
 //! A member of a group: it fetches events, and settles them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anabranch_core::Dot;
-use anabranch_core::groups::{DELAY_MAX, GroupRefused, Outcome, Receipt};
+use anabranch_core::groups::{DELAY_MAX, GroupRefused, Outcome, POSTPONED_MAX, Receipt};
 use anabranch_proto::convert::required;
 use anabranch_proto::v1;
+use anabranch_proto::v1::fetch_request::Postponed;
 use anabranch_proto::v1::settlement::Outcome as Wire;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -44,7 +45,7 @@ struct Retries(Arc<std::sync::Mutex<BTreeMap<Bytes, Retry>>>);
 #[derive(Debug, Clone, Copy)]
 enum Retry {
     After(Duration),
-    GivenBack,
+    Postponed(Duration),
 }
 
 impl Retries {
@@ -67,11 +68,12 @@ impl Delivery {
         Outcome::Retry(reason.into())
     }
 
-    /// Returns an outcome that frees this event with the member's next fetch, without using up an attempt.
+    /// Returns an outcome that frees this event with the member's next fetch. It comes again after `delay`, and uses up no
+    /// attempt.
     #[doc(hidden)]
-    #[must_use = "the event is given back only if it is settled with this outcome"]
-    pub fn give_back(&self) -> Outcome {
-        self.retries.lock().insert(self.receipt.clone(), Retry::GivenBack);
+    #[must_use = "the event is postponed only if it is settled with this outcome"]
+    pub fn postpone(&self, delay: Duration) -> Outcome {
+        self.retries.lock().insert(self.receipt.clone(), Retry::Postponed(delay));
         Outcome::Retry(String::new())
     }
 }
@@ -85,6 +87,8 @@ pub struct Member {
     requests: AtomicU64,
     held: Mutex<BTreeSet<Bytes>>,
     retries: Retries,
+    /// Events that are postponed, until a fetch has told the leader.
+    postponed: Mutex<Vec<Postponed>>,
 }
 
 impl Group {
@@ -107,6 +111,7 @@ impl Group {
             requests: AtomicU64::new(1),
             held: Mutex::default(),
             retries: Retries::default(),
+            postponed: Mutex::default(),
         }
     }
 }
@@ -166,13 +171,20 @@ impl Member {
             let by_grpc = |channel| async { service(channel).settle(request.clone()).await };
             node.call(client.dialer(), request, None, by_grpc).await
         };
-        let answer = client.ask_nodes(self.asking(), ask).await?;
+        let answer = if settlements.is_empty() && !settled.is_empty() {
+            v1::SettleResponse::default()
+        } else {
+            client.ask_nodes(self.asking(), ask).await?
+        };
         client.session().merge_answer(&answer.session_token)?;
         let mut held = self.held.lock();
         let mut retries = self.retries.lock();
         for (receipt, _) in settled {
             held.remove(receipt);
-            retries.remove(receipt);
+            if let Some(Retry::Postponed(delay)) = retries.remove(receipt) {
+                let delay_ms = delay.min(POSTPONED_MAX).as_nanos().div_ceil(1_000_000) as u32;
+                self.postponed.lock().push(Postponed { receipt: receipt.clone(), delay_ms });
+            }
         }
         answer.refused.into_iter().map(|refused| Ok(refused.try_into()?)).collect()
     }
@@ -186,12 +198,17 @@ impl Member {
 
     async fn ask(&self, wanted: v1::FetchRequest) -> Result<v1::FetchResponse, ReadError> {
         let Group { client, name, .. } = &self.group;
+        let told = AtomicUsize::new(0);
         let ask = |node: Arc<Node>| {
+            let held = self.held.lock();
+            let postponed = self.postponed.lock().clone();
+            told.store(postponed.len(), Ordering::Relaxed);
             let request = v1::FetchRequest {
                 group: name.clone(),
                 member: self.id,
                 number: self.requests.fetch_add(1, Ordering::Relaxed),
-                held: self.held.lock().iter().cloned().collect(),
+                held: held.iter().cloned().collect(),
+                postponed,
                 upcast: self.group.upcast,
                 session_token: client.session().to_send(),
                 ..wanted.clone()
@@ -203,6 +220,9 @@ impl Member {
         };
         let answer = client.ask_nodes(self.asking(), ask).await?;
         client.session().merge_answer(&answer.session_token)?;
+        let mut postponed = self.postponed.lock();
+        let told = told.into_inner().min(postponed.len());
+        postponed.drain(..told);
         Ok(answer)
     }
 
@@ -216,7 +236,7 @@ impl Member {
     }
 }
 
-/// Returns `None` for an event that is given back.
+/// Returns `None` for an event that is postponed.
 fn settlement(receipt: &Bytes, outcome: &Outcome, retry: Option<Retry>) -> Option<v1::Settlement> {
     let (outcome, reason, delay_ms) = match (outcome, retry) {
         (Outcome::Done, _) => (Wire::Done, "", 0),
@@ -227,7 +247,7 @@ fn settlement(receipt: &Bytes, outcome: &Outcome, retry: Option<Retry>) -> Optio
             let millis = delay.as_nanos().div_ceil(1_000_000).max(1);
             (Wire::Retry, &**reason, millis as u32)
         }
-        (Outcome::Retry(_), Some(Retry::GivenBack)) => return None,
+        (Outcome::Retry(_), Some(Retry::Postponed(_))) => return None,
     };
     let reason = reason.chars().take(anabranch_core::groups::REASON_BYTES).collect();
     Some(v1::Settlement { receipt: receipt.clone(), outcome: outcome.into(), reason, delay_ms })

@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::row::{self, CHECK, IfKnown, Row, TABLE, decode, encode};
-use super::{BATCH, ProjectionError, STAND_BY};
+use super::row::{Database, IfKnown, Place, Rows, Settings, decode, encode};
+use super::status::{Monitor, ProjectionStatus};
+use super::{BATCH, LOOK_FIRST, LOOK_MAX, NO_NODE, ProjectionError, STAND_BY, in_time};
 use crate::aggregates::{Change, ChangePage};
 use crate::client::Client;
 use crate::error::ReadError;
@@ -36,6 +37,20 @@ pub trait AggregateModel: Send {
     fn interrupted(&mut self, _: &ReadError) {}
 }
 
+struct Model<'a, M>(&'a mut M);
+
+impl<M: AggregateModel> Database for Model<'_, M> {
+    type Error = M::Error;
+
+    async fn query(&mut self, sql: &str) -> Result<Option<String>, M::Error> {
+        self.0.query(sql).await
+    }
+
+    async fn reset(&mut self) -> Result<(), M::Error> {
+        self.0.reset().await
+    }
+}
+
 /// Keeps an [`AggregateModel`] equal to the aggregates of a category.
 ///
 /// If a region fails before it has replicated events that the tables contain, the projection fills them again from the region
@@ -44,8 +59,9 @@ pub trait AggregateModel: Send {
 #[must_use = "a projection does nothing until it is run"]
 pub struct AggregateProjection {
     client: Client,
-    name: String,
+    rows: Settings,
     category: String,
+    monitor: Monitor,
 }
 
 impl Client {
@@ -55,22 +71,49 @@ impl Client {
         name: impl Into<String>,
         category: impl Into<String>,
     ) -> AggregateProjection {
-        AggregateProjection { client: self.clone(), name: name.into(), category: category.into() }
+        AggregateProjection {
+            client: self.clone(),
+            rows: Settings {
+                name: name.into(),
+                has_dead_letters: false,
+                forgets: false,
+                frozen_after: None,
+            },
+            category: category.into(),
+            monitor: Monitor::default(),
+        }
     }
 }
 
 impl AggregateProjection {
-    /// Applies changes until the future is dropped. The model is dropped with it, which ends an open transaction.
+    /// Does as [`Projection::frozen_after`](super::Projection::frozen_after).
+    pub fn frozen_after(self, idle: Duration) -> Self {
+        Self { rows: Settings { frozen_after: Some(idle), ..self.rows }, ..self }
+    }
+
+    /// Applies changes until the future is dropped, or until another projection replaces this one. The model is dropped
+    /// with it, which ends an open transaction.
     ///
     /// # Errors
     /// Those of the model, and those of [`Changes::page`](crate::Changes::page) that cannot pass. Run it again with a new
     /// connection.
     pub async fn run<M: AggregateModel>(&self, mut model: M) -> Result<(), M::Error> {
-        self.prepare(&mut model, IfKnown::Keep).await?;
-        loop {
-            self.follow(&mut model).await?;
-            sleep(STAND_BY).await;
-        }
+        let mut rows = Rows::new(Model(&mut model), &self.rows)?;
+        let following = async {
+            rows.prepare(IfKnown::Keep).await?;
+            while let Some(place) = rows.place().await? {
+                self.follow(&mut rows, place).await?;
+                self.monitor.caught_up();
+                sleep(STAND_BY).await;
+            }
+            Ok(())
+        };
+        self.monitor.report_during(&self.client, (&self.rows.name, &self.category), following).await
+    }
+
+    /// Does as [`Projection::status`](super::Projection::status).
+    pub fn status(&self) -> ProjectionStatus {
+        self.monitor.status()
     }
 
     /// Empties the read model. A projection that runs then applies all aggregates again.
@@ -78,7 +121,7 @@ impl AggregateProjection {
     /// # Errors
     /// Those of the model.
     pub async fn rebuild<M: AggregateModel>(&self, model: &mut M) -> Result<(), M::Error> {
-        self.prepare(model, IfKnown::Clear).await
+        Rows::new(Model(model), &self.rows)?.prepare(IfKnown::Clear).await
     }
 
     /// Does as [`Projection::wait`](super::Projection::wait).
@@ -86,90 +129,76 @@ impl AggregateProjection {
     /// # Errors
     /// [`ProjectionError::Behind`] after the client's timeout.
     pub async fn wait<M: AggregateModel>(&self, model: &mut M) -> Result<(), M::Error> {
-        let began = Instant::now();
-        let mut pause = Duration::from_millis(2);
-        loop {
-            let changes =
-                self.client.changes(&self.category).after(decode(&self.saved(model).await?)?);
-            if changes.includes_session().await.map_err(ProjectionError::Read)? {
-                return Ok(());
+        let mut rows = Rows::new(Model(model), &self.rows)?;
+        let waiting = async {
+            let mut pause = LOOK_FIRST;
+            loop {
+                let cursor = decode(&rows.served().await?.cursor)?;
+                let changes = self.client.changes(&self.category).after(cursor);
+                if changes.includes_session().await.map_err(ProjectionError::Read)? {
+                    return Ok(());
+                }
+                sleep(pause).await;
+                pause = (pause * 2).min(LOOK_MAX);
             }
-            let waited = began.elapsed();
-            if waited >= self.client.options().timeout {
-                return Err(ProjectionError::Behind { name: self.name.clone(), waited }.into());
-            }
-            sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(200));
-        }
-    }
-
-    async fn prepare<M: AggregateModel>(
-        &self,
-        model: &mut M,
-        known: IfKnown,
-    ) -> Result<(), M::Error> {
-        let insert = Row::named(&self.name)?.insert(known);
-        // In PostgreSQL, this fails if another copy creates the table at the same time.
-        if model.query(TABLE).await.is_err() {
-            model.query(TABLE).await?;
-        }
-        model.query("BEGIN").await?;
-        if model.query(&insert).await?.is_some() {
-            model.reset().await?;
-        }
-        model.query("COMMIT").await.map(drop)
+        };
+        in_time(&self.client, &self.rows.name, waiting).await
     }
 
     /// Applies changes until another copy or a rebuild moves the cursor.
-    async fn follow<M: AggregateModel>(&self, model: &mut M) -> Result<(), M::Error> {
-        let mut saved = self.saved(model).await?;
+    async fn follow<M: AggregateModel>(
+        &self,
+        rows: &mut Rows<'_, Model<'_, M>>,
+        mut saved: Place,
+    ) -> Result<(), M::Error> {
         let mut saved_at = Instant::now();
-        let mut cursor = decode(&saved)?;
+        let mut cursor = decode(&saved.cursor)?;
         loop {
-            let page = self.next(model, cursor).await?;
+            let page = self.next(rows.db.0, cursor).await?;
+            let is_last = page.caught_up;
             let is_idle = page.changes.is_empty()
                 && !page.reset
-                && (encode(&page.cursor) == saved || saved_at.elapsed() < SAVE_IDLE);
+                && (encode(&page.cursor) == saved.cursor || saved_at.elapsed() < SAVE_IDLE);
             if is_idle {
-                if self.saved(model).await? != saved {
+                if rows.place().await?.as_ref() != Some(&saved) {
                     return Ok(());
                 }
                 cursor = page.cursor;
             } else {
-                let Some(committed) = self.commit(model, &saved, page).await? else {
-                    return Ok(());
-                };
-                (saved, saved_at, cursor) = (encode(&committed), Instant::now(), committed);
+                self.monitor.behind();
+                let Some(committed) = self.commit(rows, saved, page).await? else { return Ok(()) };
+                (saved_at, cursor, saved) = (Instant::now(), decode(&committed.cursor)?, committed);
+            }
+            self.monitor.clear();
+            if is_last {
+                self.monitor.caught_up();
             }
         }
     }
 
-    /// Applies a page, and returns the new cursor. Returns `None`, and changes nothing, if the cursor is not at `old`.
+    /// Applies a page, and returns the new place. Returns `None`, and changes nothing, if the cursor is not `at` the old one.
     async fn commit<M: AggregateModel>(
         &self,
-        model: &mut M,
-        old: &str,
+        rows: &mut Rows<'_, Model<'_, M>>,
+        mut at: Place,
         mut page: ChangePage,
-    ) -> Result<Option<Bytes>, M::Error> {
-        let row = Row::named(&self.name)?;
+    ) -> Result<Option<Place>, M::Error> {
         // Queries see the old rows until all new ones are there. At the start, there are no old ones.
-        let replaces = page.reset && !old.is_empty();
-        let mut at = old.to_owned();
-        model.query("BEGIN").await?;
+        let replaces = page.reset && !at.cursor.is_empty();
+        rows.begin().await?;
         loop {
-            let next = encode(&page.cursor);
-            if model.query(&row.update(&at, &next)).await?.is_none() {
-                return model.query("ROLLBACK").await.map(|_| None);
+            let next = Place { cursor: encode(&page.cursor), forgotten: None };
+            if !rows.advance(&at, &next).await? {
+                return Ok(None);
             }
             if page.reset && replaces {
-                model.reset().await?;
+                rows.db.reset().await?;
             }
-            model.apply(&page.changes).await?;
+            rows.db.0.apply(&page.changes).await?;
             if page.caught_up || !replaces {
-                model.query(CHECK).await?;
-                return model.query("COMMIT").await.map(|_| Some(page.cursor));
+                return rows.commit().await.map(|()| Some(next));
             }
-            (at, page) = (next, self.next(model, page.cursor).await?);
+            (at, page) = (next, self.next(rows.db.0, page.cursor).await?);
         }
     }
 
@@ -186,12 +215,8 @@ impl AggregateProjection {
                 Err(error) if error.retryable() => model.interrupted(&error),
                 page => return Ok(page.map_err(ProjectionError::Read)?),
             }
+            self.monitor.say(NO_NODE);
             sleep(STAND_BY).await;
         }
-    }
-
-    async fn saved<M: AggregateModel>(&self, model: &mut M) -> Result<String, M::Error> {
-        let saved = model.query(&Row::named(&self.name)?.select()).await?;
-        Ok(saved.ok_or_else(row::missing)?)
     }
 }

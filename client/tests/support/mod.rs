@@ -163,6 +163,13 @@ impl Events for Node {
         Err(Status::unimplemented("not in the script"))
     }
 
+    async fn includes(
+        &self,
+        _: Request<v1::IncludesRequest>,
+    ) -> Result<Response<v1::IncludesResponse>, Status> {
+        Err(Status::unimplemented("not in the script"))
+    }
+
     type ReadStream = Pin<Box<dyn Stream<Item = Result<v1::ReadResponse, Status>> + Send>>;
 
     async fn read(

@@ -1,0 +1,123 @@
+//! The lag and the problem of a projection that runs, for the application and for the store.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anabranch_proto::v1::{ReportRequest, WorkerKind, WorkerProblem};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use crate::client::Client;
+use crate::workers::Reporter;
+
+/// State of the copy of a projection that runs in this process.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct ProjectionStatus {
+    /// Age of the oldest event that it has received, and not applied. Zero if it is caught up.
+    pub lag: Duration,
+    /// Reason why it does not go on, with the remedy.
+    pub problem: Option<WorkerProblem>,
+    /// Number of its dead letters.
+    pub parked: u64,
+}
+
+/// Shared by all clones of a projection. The lag grows from the instant on.
+#[derive(Clone, Default)]
+pub(super) struct Monitor(Arc<Mutex<(ProjectionStatus, Option<Instant>)>>);
+
+impl Monitor {
+    pub(super) fn status(&self) -> ProjectionStatus {
+        let (status, since) = self.0.lock().clone();
+        let lag = since.map_or(Duration::ZERO, |since| status.lag + since.elapsed());
+        ProjectionStatus { lag, ..status }
+    }
+
+    /// Notes the time of the oldest event that waits.
+    pub(super) fn behind_since(&self, unix_ms: u64) {
+        #[expect(clippy::disallowed_methods, reason = "the time decides nothing")]
+        let now = SystemTime::now();
+        let written = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms);
+        let (status, since) = &mut *self.0.lock();
+        (status.lag, *since) =
+            (now.duration_since(written).unwrap_or_default(), Some(Instant::now()));
+    }
+
+    /// Notes that changes of an unknown age wait.
+    pub(super) fn behind(&self) {
+        self.0.lock().1.get_or_insert_with(Instant::now);
+    }
+
+    pub(super) fn caught_up(&self) {
+        let (status, since) = &mut *self.0.lock();
+        (status.lag, *since) = (Duration::ZERO, None);
+    }
+
+    pub(super) fn count_parked(&self, parked: u64) {
+        self.0.lock().0.parked = parked;
+    }
+
+    /// Sets the problem, and logs it unless it is known.
+    pub(super) fn show(&self, problem: WorkerProblem) {
+        if self.0.lock().0.problem.replace(problem.clone()).as_ref() != Some(&problem) {
+            let WorkerProblem { reason, stream, r#type: kind, .. } = problem;
+            tracing::warn!(reason, stream, kind, "a projection does not go on");
+        }
+    }
+
+    pub(super) fn say(&self, reason: &str) {
+        self.show(WorkerProblem { reason: reason.to_owned(), ..WorkerProblem::default() });
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.lock().0.problem = None;
+    }
+
+    /// Runs `work`, and meanwhile reports the status to the store.
+    pub(super) async fn report_during<E>(
+        &self,
+        client: &Client,
+        (name, category): (&str, &str),
+        work: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        let named = ReportRequest {
+            kind: WorkerKind::Projection.into(),
+            name: name.to_owned(),
+            category: category.to_owned(),
+            ..ReportRequest::default()
+        };
+        let report = || {
+            let ProjectionStatus { lag, problem, parked } = self.status();
+            ReportRequest { lag_ms: lag.as_millis() as u64, problem, parked, ..named.clone() }
+        };
+        let reporter = client.reporter();
+        let mut farewell = Farewell(Some((reporter.clone(), named.clone())));
+        let ended = tokio::select! {
+            biased;
+            ended = work => ended,
+            never = reporter.keep_reporting(report) => match never {},
+        };
+        if ended.is_err() {
+            farewell.0 = None;
+            if self.status().problem.is_none() {
+                self.say("it has ended with an error; see the log of the application");
+            }
+            reporter.report(report()).await;
+        }
+        ended
+    }
+}
+
+/// Tells the store that a copy was stopped on purpose, when it is dropped.
+struct Farewell(Option<(Reporter, ReportRequest)>);
+
+impl Drop for Farewell {
+    fn drop(&mut self) {
+        if let Some(((reporter, named), runtime)) = self.0.take().zip(Handle::try_current().ok()) {
+            runtime.spawn(async move {
+                reporter.report(ReportRequest { leaving: true, ..named }).await
+            });
+        }
+    }
+}
