@@ -153,8 +153,17 @@ impl Target {
         port: u16,
     ) -> anyhow::Result<Self> {
         let map = Map::of_regions(names(regions)?, None)?;
-        let cluster =
-            Cluster::start(&Plan { map, nodes, shards: 1, folder, port, has_kafka: false }).await?;
+        let cluster = Cluster::start(&Plan {
+            map,
+            nodes,
+            shards: 1,
+            folder,
+            port,
+            has_kafka: false,
+            has_master_key: false,
+            has_login: false,
+        })
+        .await?;
         let endpoints = cluster.endpoints();
         Ok(Self { nodes: Nodes::Here(cluster), endpoints })
     }

@@ -23,3 +23,4 @@ pub mod spread;
 pub mod steps;
 pub mod survivor;
 pub mod verify;
+pub mod webhook;

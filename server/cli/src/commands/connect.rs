@@ -53,7 +53,7 @@ pub struct Connect {
 }
 
 /// TLS for connections to nodes
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct TlsOptions {
     /// Certificate of the CA that signed the nodes' certificates (PEM file). The default is the system's root
     /// certificates
@@ -127,8 +127,11 @@ impl Connect {
         if let Some(domain) = &self.tls.tls_domain {
             builder = builder.tls_domain(domain);
         }
-        if let Some((cert, key)) = self.tls.pair()? {
-            builder = builder.identity_pem(cert, key);
+        if let Some(first) = self.tls.pair()? {
+            let tls = self.tls.clone();
+            builder = builder.renewed_identity_pem(move || {
+                tls.pair().ok().flatten().unwrap_or_else(|| first.clone())
+            });
         }
         let client = builder.login(self.login.read()?).build()?;
         Ok(self.traceparent.as_ref().map(|parent| client.in_trace(parent)).unwrap_or(client))

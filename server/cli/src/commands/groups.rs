@@ -7,6 +7,7 @@ mod webhook;
 
 use std::time::Duration;
 
+use anabranch_client::wire::WorkerKind;
 use anabranch_client::{Client, Dot, Filter, From, Group};
 use anabranch_core::kafka::group::SHOWN_PREFIX;
 use anyhow::{Context as _, Result, ensure};
@@ -222,13 +223,9 @@ pub async fn run(command: Command) -> Result<Exit> {
         }
         Command::Describe { group, json } => group.describe(json).await?,
         Command::Park { group, stream, why } => {
-            let group = group.open().await?;
-            let failing = group.describe(None).await.map_err(explain)?.failing;
-            let found = failing.iter().find(|one| one.stream == stream);
-            let event = show::dot_of(
-                found.with_context(|| format!("`describe` shows no failing event of {stream}"))?,
-            )?;
-            group.park(&event, &why).await.map_err(explain)?;
+            let client = group.connect.client().await?;
+            let event = failing_event(&client, group.own()?, &stream).await?;
+            client.group(group.own()?).park(&event, &why).await.map_err(explain)?;
             format!("{event} is parked")
         }
         Command::Replay(parked) => {
@@ -263,6 +260,19 @@ pub async fn run(command: Command) -> Result<Exit> {
     };
     println!("{said}");
     Ok(Exit::Done)
+}
+
+/// Returns the event that blocks a stream. A webhook reports one whose failure the group has not recorded.
+async fn failing_event(client: &Client, group: &str, stream: &str) -> Result<Dot> {
+    let failing = client.group(group).describe(None).await.map_err(explain)?.failing;
+    if let Some(found) = failing.iter().find(|one| one.stream == stream) {
+        return show::dot_of(found);
+    }
+    let workers = client.workers().await.unwrap_or_default().into_iter();
+    let mut own = workers.filter(|one| one.name == group && one.kind() == WorkerKind::Webhook);
+    let reported = own.find_map(|one| one.problem.filter(|it| it.stream == stream)?.dot);
+    let unknown = || format!("`describe` shows no failing event of {stream}");
+    Ok(reported.with_context(unknown)?.try_into()?)
 }
 
 async fn create(args: Create) -> Result<String> {

@@ -51,6 +51,7 @@ mod times;
 mod transactions;
 mod upgrade;
 mod verify;
+mod workers;
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -92,6 +93,7 @@ enum Command {
     Subscribe(subscribe::Args),
     #[command(subcommand)]
     Groups(groups::Command),
+    Workers(workers::Args),
     #[command(subcommand)]
     Schemas(schemas::Command),
     #[command(subcommand)]
@@ -213,6 +215,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Subscribe(args) => subscribe::run(args).await,
         Command::Groups(command) => groups::run(command).await,
         Command::Schemas(command) => schemas::run(command).await,
+        Command::Workers(args) => workers::run(args).await,
         Command::Timers(command) => timers::run(command).await,
         Command::Transactions(command) => transactions::run(command).await,
         Command::Streams(args) => streams::run(args).await,

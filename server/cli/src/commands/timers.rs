@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use anabranch_client::cancel_timer;
+use anabranch_client::{cancel_timer, cancel_timers};
 use anabranch_core::timer::holds::BY_HAND;
 use anabranch_procedures::holds;
 use anyhow::Result;
@@ -29,7 +29,11 @@ pub enum Command {
         /// Stream of the scheduled event
         stream: String,
         /// Id of the timer
-        id: String,
+        #[arg(required_unless_present = "all")]
+        id: Option<String>,
+        /// Cancel all timers of the stream that wait
+        #[arg(long, conflicts_with = "id")]
+        all: bool,
         #[command(flatten)]
         connect: Connect,
     },
@@ -61,10 +65,14 @@ pub async fn run(command: Command) -> Result<Exit> {
             }
             Ok(Exit::Done)
         }
-        Command::Cancel { stream, id, connect } => {
-            match connect.client().await?.append(&stream, cancel_timer(&id)).await {
+        Command::Cancel { stream, id, connect, all: _ } => {
+            let (cancellation, said) = match id {
+                Some(id) => (cancel_timer(&id), format!("the timer {id} of {stream} is cancelled")),
+                None => (cancel_timers(), format!("no timer of {stream} waits any more")),
+            };
+            match connect.client().await?.append(&stream, cancellation).await {
                 Ok(_) => {
-                    println!("{}", clean(&format!("the timer {id} of {stream} is cancelled")));
+                    println!("{}", clean(&said));
                     Ok(Exit::Done)
                 }
                 failed => tell(&stream, failed, false),

@@ -8,14 +8,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_client::Client;
+use anabranch_client::{Builder, Client};
 use anabranch_core::RegionName;
 use anabranch_gossip::{Cut, LinkRules, ShapedUdp, SystemResolver, WallClock};
 use anabranch_local::Running;
 use anyhow::{Context as _, anyhow, ensure};
 
+use super::login::{MASTER_KEY, secret};
 use super::wan::Map;
-use anabranch_server::config::{Access, Config, Raft, Span};
+use anabranch_server::config::{Access, Config, Raft, Span, Tls};
 use anabranch_server::node::Environment;
 
 /// Distance between the first ports of two regions.
@@ -45,6 +46,10 @@ pub struct Plan {
     pub port: u16,
     /// True to serve Kafka's clients too.
     pub has_kafka: bool,
+    /// True to give the nodes a master key.
+    pub has_master_key: bool,
+    /// True to turn TLS and access control on.
+    pub has_login: bool,
 }
 
 /// gRPC addresses of a region's nodes.
@@ -52,8 +57,10 @@ pub struct Plan {
 pub struct Endpoints {
     /// Name of the region.
     pub region: RegionName,
-    /// Address `http://host:port` of each node, sorted by node number.
+    /// Address `http://host:port` of each node, sorted by node number. With access control, it has `https`.
     pub nodes: Vec<String>,
+    /// Files with which the region itself logs in, if access control is on.
+    pub login: Option<Tls>,
 }
 
 impl Endpoints {
@@ -62,8 +69,7 @@ impl Endpoints {
     /// # Errors
     /// If an address is not valid.
     pub fn client(&self) -> anyhow::Result<Client> {
-        let region = self.region.as_str();
-        Ok(Client::builder().region(region, self.nodes.clone()).build()?)
+        Ok(self.builder(&self.nodes)?.build()?)
     }
     /// Returns one client for each node, sorted by node number. Each client asks only its own node.
     ///
@@ -72,11 +78,15 @@ impl Endpoints {
     /// # Errors
     /// If an address is not valid.
     pub fn clients_of_nodes(&self) -> anyhow::Result<Vec<Client>> {
-        let client = |node: &String| {
-            let client = Client::builder().region(self.region.as_str(), [node.clone()]);
-            Ok(client.timeout(NODE_ANSWERS_WITHIN).build()?)
-        };
-        self.nodes.iter().map(client).collect()
+        let client = |node| Ok(self.builder(node)?.timeout(NODE_ANSWERS_WITHIN).build()?);
+        self.nodes.chunks(1).map(client).collect()
+    }
+
+    fn builder(&self, nodes: &[String]) -> anyhow::Result<Builder> {
+        let builder = Client::builder().region(self.region.as_str(), nodes);
+        let Some(Tls { ca, cert, key, .. }) = &self.login else { return Ok(builder) };
+        let read = crate::input::read;
+        Ok(builder.ca_pem(read(ca)?).identity_pem(read(cert)?, read(key)?))
     }
 }
 
@@ -144,11 +154,33 @@ impl Cluster {
 
     /// Returns the addresses of each region.
     pub fn endpoints(&self) -> Vec<Endpoints> {
+        let scheme = self.scheme();
         let of = |site: &Site| Endpoints {
             region: site.region.clone(),
-            nodes: site.seats.iter().map(|seat| format!("http://{}", seat.api())).collect(),
+            nodes: site.seats.iter().map(|seat| format!("{scheme}://{}", seat.api())).collect(),
+            login: self.has_login().then(|| site.seats[0].config.tls.clone()),
         };
         self.sites.iter().map(of).collect()
+    }
+
+    /// Returns true if access control is on.
+    pub fn has_login(&self) -> bool {
+        self.sites[0].seats[0].config.access.enabled
+    }
+
+    /// Returns the scheme of the addresses that clients use.
+    pub fn scheme(&self) -> &'static str {
+        if self.has_login() { "https" } else { "http" }
+    }
+
+    /// Returns the folder with all data.
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// Returns the nodes that run.
+    pub fn running(&self) -> impl Iterator<Item = &Running> {
+        self.sites.iter().flat_map(|site| &site.seats).flat_map(|seat| &seat.node)
     }
 
     /// Returns the address of the first node's console, if it has one.
@@ -182,8 +214,7 @@ impl Cluster {
 
     /// Waits until every running node serves clients.
     pub async fn serves(&self) {
-        let seats = || self.sites.iter().flat_map(|site| &site.seats);
-        while !seats().flat_map(|seat| &seat.node).all(Running::is_healthy) {
+        while !self.running().all(Running::is_healthy) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -402,6 +433,16 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
             // These stay out of the file, so that `anabranch serve` opens no way to write unasked.
             config.listen.http.get_or_insert(ports.at(at, Kind::Http, place).to_string());
             config.console_appends = true;
+            config.access.enabled = plan.has_login;
+            // The nodes cannot start without the key of an earlier start.
+            let key = folder.join(MASTER_KEY);
+            if config.master_key_file.is_none()
+                && config.master_key_command.is_empty()
+                && (plan.has_master_key || key.exists())
+            {
+                secret(&key)?;
+                config.master_key_file = Some(key);
+            }
             if plan.has_kafka {
                 config.kafka_auto_partitions = Some(1);
                 config.listen.kafka = Some(ports.at(at, Kind::Kafka, place).to_string());

@@ -11,10 +11,10 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use super::cluster::{Cluster, Plan};
 use super::serve::{interrupted, keep_running};
-use super::sight;
 use super::switch::Order;
 use super::wan::{self, Map, Profile};
 use super::{FIRST_PORT, Folder, NODES};
+use super::{login, sight};
 
 /// Longest wait until all nodes serve, and then until the regions are linked.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -44,6 +44,12 @@ pub struct Args {
     /// Also serve the Kafka protocol
     #[arg(long)]
     kafka: bool,
+    /// Give the nodes a master key, so that events can have subjects that are forgotten later
+    #[arg(long, conflicts_with = "shards")]
+    master_key: bool,
+    /// Turn TLS and access control on, and create the user admin
+    #[arg(long)]
+    login: bool,
     /// First port of the range in use; clients connect to this port + 1, and each region uses 100 ports
     #[arg(long, global = true, env = "ANABRANCH_DEV_PORT", default_value_t = FIRST_PORT)]
     port: u16,
@@ -70,6 +76,8 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         folder: folder.path(),
         port: args.port,
         has_kafka: args.kafka,
+        has_master_key: args.master_key,
+        has_login: args.login,
     };
     let mut cluster = tokio::select! {
         biased;
@@ -97,5 +105,8 @@ async fn start(plan: &Plan) -> anyhow::Result<Cluster> {
         );
         Ok(())
     })?;
+    if plan.has_login && !cluster.folder().join(login::PASSWORD).exists() {
+        login::create_admin(&cluster.endpoints(), cluster.folder()).await?;
+    }
     Ok(cluster)
 }

@@ -13,6 +13,7 @@ pub mod dev;
 pub mod folds;
 mod gather;
 pub mod ledger;
+mod login;
 mod patience;
 pub mod proof;
 pub mod reading;
@@ -167,7 +168,16 @@ pub async fn perform(args: &DemoArgs, folder: PathBuf) -> anyhow::Result<(Report
         Some(history) => Map::of_regions(history.regions.clone(), args.wan)?,
         None => Map::of_profile(args.wan),
     };
-    let plan = Plan { map, nodes: NODES, shards: 1, folder, port: args.port, has_kafka: false };
+    let plan = Plan {
+        map,
+        nodes: NODES,
+        shards: 1,
+        folder,
+        port: args.port,
+        has_master_key: false,
+        has_login: false,
+        has_kafka: false,
+    };
     let mut cluster = Cluster::start(&plan).await?;
     let seed = args.seed.unwrap_or_else(|| OsSeeds.next_u64());
     let act = Act::new(&cluster, seed, Duration::from_secs(args.seconds));

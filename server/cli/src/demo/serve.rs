@@ -6,6 +6,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::FIRST_PORT;
 use super::cluster::Cluster;
+use super::login::{ADMIN, PASSWORD};
 use super::switch::obey;
 
 /// Waits for SIGTERM or Ctrl-C.
@@ -51,9 +52,10 @@ pub async fn keep_running(cluster: &mut Cluster, json: bool) -> anyhow::Result<(
 /// Returns the addresses, shell variables with the names that the documentation uses, and commands to try.
 fn invitation(cluster: &Cluster) -> anyhow::Result<String> {
     let endpoints = cluster.endpoints();
+    let scheme = cluster.scheme();
     let mut text = String::from("Anabranch is running:\n");
-    text.extend(cluster.console().map(|at| format!("  {:<12} http://{at}\n", "the console")));
-    text.extend(cluster.http().next().map(|(_, at)| format!("  the HTTP API http://{at}\n")));
+    text.extend(cluster.console().map(|at| format!("  {:<12} {scheme}://{at}\n", "the console")));
+    text.extend(cluster.http().next().map(|(_, at)| format!("  the HTTP API {scheme}://{at}\n")));
     for region in &endpoints {
         text += &format!("  {:<12} {}\n", region.region.as_str(), region.nodes.join(" "));
     }
@@ -65,13 +67,19 @@ fn invitation(cluster: &Cluster) -> anyhow::Result<String> {
         text += &format!("  export {}={}\n", variable(region.region.as_str()), region.nodes[0]);
     }
     for (region, at) in cluster.http() {
-        text += &format!("  export HTTP_{}=http://{at}\n", variable(region.as_str()));
+        text += &format!("  export HTTP_{}={scheme}://{at}\n", variable(region.as_str()));
     }
     for (region, broker) in cluster.brokers() {
         text += &format!("  export KAFKA_{}={broker}\n", variable(region.as_str()));
     }
     text += &format!("  export ANABRANCH_ENDPOINT=${}\n", variable(endpoints[0].region.as_str()));
     text += &format!("  export ANABRANCH_CONFIG={}\n", quoted(&cluster.config_file(0)));
+    if let Some(tls) = &endpoints[0].login {
+        let password = quoted(&cluster.folder().join(PASSWORD));
+        text += &format!("  export ANABRANCH_CA={}\n", quoted(&tls.ca));
+        text +=
+            &format!("  export ANABRANCH_USER={ADMIN} ANABRANCH_PASSWORD=\"$(cat {password})\"\n");
+    }
     let port = cluster.own_port().local_addr()?.port();
     if port != FIRST_PORT {
         text += &format!("  export ANABRANCH_DEV_PORT={port}\n");
@@ -85,7 +93,9 @@ fn invitation(cluster: &Cluster) -> anyhow::Result<String> {
         text += "  anabranch read --stream order-1\n  anabranch status\n";
     }
     let first = variable(endpoints[0].region.as_str());
-    text += &format!("  curl $HTTP_{first}/v1/streams/order-1\n");
+    let login = r#" --cacert "$ANABRANCH_CA" --user "$ANABRANCH_USER:$ANABRANCH_PASSWORD""#;
+    let login = if cluster.has_login() { login } else { "" };
+    text += &format!("  curl{login} $HTTP_{first}/v1/streams/order-1\n");
     Ok(text + "\nCtrl-C stops it.")
 }
 

@@ -1,4 +1,4 @@
-//! Cuts, kills and seals running regions, on orders from another terminal.
+//! Cuts, kills and seals running regions, and fires their timers, on orders from another terminal.
 //!
 //! An order is one line of JSON on the first port of the cluster, which only this machine reaches. So is its
 //! answer. A web page cannot send such a line.
@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use anabranch_server::config::Span;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -22,8 +23,10 @@ const LINE_BYTES_MAX: u64 = 16_384;
 const ORDER_WITHIN: Duration = Duration::from_secs(5);
 /// Longest wait for an answer. A seal may take 30 s.
 const ANSWER_WITHIN: Duration = Duration::from_secs(90);
+/// Longest wait for the leaders.
+const SERVES_WITHIN: Duration = Duration::from_secs(30);
 
-/// Fault of running regions, or its end.
+/// Order to running regions.
 #[derive(Debug, Serialize, Deserialize, clap::Subcommand)]
 pub enum Order {
     /// Cut a region off from all others, or cut the link between two regions
@@ -52,6 +55,15 @@ pub enum Order {
     Seal {
         /// Region to remove
         region: String,
+    },
+    /// Fire timers early, in the order of their due times; the clock does not move
+    FireTimers {
+        /// Fire the timers that are due within this time, such as 14d
+        #[arg(long, value_name = "DURATION")]
+        within: Span,
+        /// Only fire the timers of this stream
+        #[arg(long)]
+        stream: Option<String>,
     },
 }
 
@@ -92,6 +104,10 @@ impl Order {
                 Ok(format!("{region} is started"))
             }
             Self::Seal { region } => seal(cluster, find(region)?, &names).await,
+            Self::FireTimers { within, stream } => {
+                let fired = fire_timers(cluster, within.0, stream).await?;
+                Ok(format!("timers that have fired: {fired}"))
+            }
             _ if names.len() == 1 => {
                 bail!("one region has no links; start three with `anabranch dev --regions 3`")
             }
@@ -114,6 +130,20 @@ impl Order {
             }
         }
     }
+}
+
+/// Returns the number of timers that have fired. Each region fires those of the streams that are at home there.
+async fn fire_timers(
+    cluster: &Cluster,
+    within: Duration,
+    stream: &Option<String>,
+) -> anyhow::Result<usize> {
+    timeout(SERVES_WITHIN, cluster.serves()).await.context("wait for a leader in each region")?;
+    let mut fired = 0;
+    for node in cluster.running() {
+        fired += node.fire_timers(within, stream.clone()).await?;
+    }
+    Ok(fired)
 }
 
 /// Runs an operator's command in the successor, and returns its output.

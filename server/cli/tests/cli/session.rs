@@ -20,3 +20,26 @@ fn a_revision_that_was_read_in_one_region_is_another_event_in_the_next_and_refus
     let said = text(&refused.stderr);
     assert!(said.contains("nothing was written: order-1 is at revision 1"), "{said}");
 }
+
+#[test]
+fn a_session_or_a_cursor_of_another_installation_is_refused_and_one_that_lags_is_not() {
+    let (dir, [eu, us], link) = two_linked_regions();
+    let (_other_dir, [other, _other_us], _other_link) = two_linked_regions();
+    let [session, cursor] =
+        ["session", "cursor"].map(|it| dir.path().join(it).display().to_string());
+    link.cut();
+    done(["append", "order-1", "Placed", "--session", &session, "-e", &eu.endpoint]);
+    let subscribe = ["subscribe", "--category", "order", "--limit", "1", "--cursor-file", &cursor];
+    done(subscribe.iter().chain(&["-e", &eu.endpoint]));
+    let read = ["read", "--all", "--session", &session];
+    let lagging = text(&run(read.iter().chain(&["-e", &us.endpoint])).stderr);
+    assert!(lagging.contains("does not hold what the session has seen"), "{lagging}");
+    for (command, field) in [
+        (&read[..], "session_token"),
+        (&["append", "order-1", "Paid", "--session", &session], "session_token"),
+        (&subscribe, "cursor"),
+    ] {
+        let said = text(&run(command.iter().chain(&["-e", &other.endpoint])).stderr);
+        assert!(said.contains(&format!("{field}.installation: is not this one")), "{said}");
+    }
+}

@@ -45,6 +45,10 @@ impl Timers {
         is_alone: bool,
     ) -> Result<Result<Part, Reason>> {
         let Event { stream, kind, stamp, .. } = &lost.event;
+        // This record ends no timer. The cancellations that it has caused are appends of their own.
+        if timer::parts(stream).is_some_and(|(_, id)| id == timer::ANY) {
+            return Ok(Ok(if is_repeated { Part::There(None) } else { Part::write(lost.copy()) }));
+        }
         if self.left_out.contains(stream) {
             return Ok(Err(Reason::TimerLeftOut));
         }

@@ -20,6 +20,8 @@ use table::{Failure, Name, Table};
 
 /// Pause before the next connection to the database.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
+/// Time after which PostgreSQL ends the idle transaction of a copy, so that another one can take over.
+const FROZEN_AFTER: Duration = Duration::from_secs(15);
 
 /// Keep a PostgreSQL table equal to the aggregates of a category, until Ctrl-C
 ///
@@ -53,6 +55,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let client = args.connect.roaming_client(&args.fallback_region).await?;
     let mut stop = Stop::listen()?;
     let projection = client.aggregate_projection(name.of_cursor(), &args.category);
+    let projection = projection.frozen_after(FROZEN_AFTER);
     let syncing = async {
         // A wrong category or permission must leave no table behind.
         match client.changes(&args.category).limit(1).page().await {

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::Named;
 use crate::commands::Exit;
 use crate::commands::connect::explain;
-use crate::commands::print::Format;
+use crate::commands::print::{Format, clean};
 use crate::commands::stop::Stop;
 
 /// Consume the events of a group, one event at a time, until Ctrl-C
@@ -63,7 +63,16 @@ pub async fn run(args: Args) -> Result<Exit> {
             () = enough.notified() => {}
         }
     };
-    group.consume(handler).at_once(1).until(stop).await.map_err(explain)?;
+    let consume = group.consume(handler).at_once(1);
+    let mut problems = consume.problems();
+    tokio::spawn(async move {
+        while problems.changed().await.is_ok() {
+            if let Some(error) = &*problems.borrow_and_update() {
+                eprintln!("{}; trying again", clean(&error.to_string()));
+            }
+        }
+    });
+    consume.until(stop).await.map_err(explain)?;
     failure.take().map_or(Ok(Exit::Done), Err).context("handle an event")
 }
 

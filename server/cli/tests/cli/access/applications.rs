@@ -1,14 +1,11 @@
-//! Typed events, cached states and projections of the Rust client, as a user with TLS and a password.
+//! Typed events and cached states of the Rust client, as a user with TLS and a password.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anabranch_client::{
-    Event, EventQuery, Filter, NewEvent, ProjectionError, ReadModel, Regions, StateCache,
-};
+use anabranch_client::{Event, EventQuery, NewEvent, Regions, StateCache};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::*;
 
@@ -133,100 +130,5 @@ async fn updates_that_share_a_cache_sell_each_seat_once() {
     assert_eq!(
         Vec::from_iter(sold.iter().map(|one| one.json::<u64>().unwrap())),
         Vec::from_iter(0..30)
-    );
-}
-
-#[derive(Clone, Default)]
-struct Tables {
-    cursor: Option<String>,
-    revisions: Vec<u64>,
-}
-
-/// Connection to a database that runs one transaction at a time. jepsen/clients/cases/projections.py has real ones.
-struct Connection(Arc<Mutex<Tables>>, Option<(OwnedMutexGuard<Tables>, Tables)>);
-
-impl ReadModel for Connection {
-    type Error = ProjectionError;
-
-    async fn query(&mut self, sql: &str) -> Result<Option<String>, ProjectionError> {
-        let texts = Vec::from_iter(sql.split('\'').skip(1).step_by(2));
-        match (sql.split(' ').next().unwrap(), &mut self.1) {
-            ("BEGIN", None) => {
-                let locked = Arc::clone(&self.0).lock_owned().await;
-                let draft = locked.clone();
-                self.1 = Some((locked, draft));
-            }
-            ("COMMIT", open) => {
-                let (mut locked, draft) = open.take().unwrap();
-                *locked = draft;
-            }
-            ("SELECT", None) => return Ok(self.0.lock().await.cursor.clone()),
-            ("INSERT", Some((_, draft))) if draft.cursor.is_none() || sql.contains("DO UPDATE") => {
-                return Ok(Some(draft.cursor.insert(String::new()).clone()));
-            }
-            ("UPDATE", Some((_, draft))) if draft.cursor.as_deref() == Some(texts[2]) => {
-                return Ok(draft.cursor.replace(texts[0].to_owned()));
-            }
-            _ => {}
-        }
-        Ok(None)
-    }
-
-    async fn reset(&mut self) -> Result<(), ProjectionError> {
-        self.1.as_mut().unwrap().1.revisions.clear();
-        Ok(())
-    }
-
-    async fn apply(&mut self, event: &Event) -> Result<(), ProjectionError> {
-        self.1.as_mut().unwrap().1.revisions.push(event.revision);
-        Ok(())
-    }
-}
-
-#[tokio::test]
-async fn two_copies_of_a_projection_apply_each_event_once_and_a_request_waits_for_its_own() {
-    let (_dir, node) = Node::alone();
-    let client = app(&node).await;
-    let database = Arc::new(Mutex::new(Tables::default()));
-    let connect = || Connection(Arc::clone(&database), None);
-    let of = |client: &Client| {
-        client.projection("seats").category("show").filter(Filter::new().types(["Sold"]))
-    };
-    let projection = of(&client);
-    let has = async |count: u64| {
-        projection.wait(&mut connect()).await.unwrap();
-        assert_eq!(database.lock().await.revisions, Vec::from_iter(0..count));
-    };
-    let requests = async {
-        for count in 1..30 {
-            client.append("show-1", event("Sold")).await.unwrap();
-            client.append("show-2", event("Opened")).await.unwrap();
-            has(count).await;
-        }
-        projection.rebuild(connect()).await.unwrap();
-        has(29).await;
-    };
-    tokio::select! {
-        biased;
-        ended = projection.run(connect()) => panic!("{ended:?}"),
-        ended = projection.run(connect()) => panic!("{ended:?}"),
-        () = requests => {}
-    }
-    let hasty =
-        node.builder().login(Login::password("app", PASSWORD)).timeout(Duration::from_secs(2));
-    let hasty = hasty.build().unwrap();
-    hasty
-        .session()
-        .merge(
-            &client
-                .append("show-1", event("Sold"))
-                .await
-                .map(|_| client.session().token())
-                .unwrap(),
-        )
-        .unwrap();
-    assert!(matches!(of(&hasty).wait(&mut connect()).await, Err(ProjectionError::Behind { .. })));
-    assert!(
-        client.projection("a'b").run(connect()).await.unwrap_err().to_string().starts_with("name")
     );
 }

@@ -63,6 +63,42 @@ async fn a_withdrawn_user_loses_her_open_connections_and_gets_no_other() {
     while !format!("{:?}", bob.message().await.unwrap().unwrap()).contains("Paid") {}
 }
 
+#[tokio::test]
+async fn a_command_that_keeps_running_reads_its_renewed_certificate() {
+    let dir = tempdir().unwrap();
+    let at = |name: &str| dir.path().join(name);
+    certificates(dir.path(), "eu");
+    for user in ["ann", "bob"] {
+        done(["certs", "client", user, "--dir", dir.path().to_str().unwrap()]);
+    }
+    std::fs::write(at("withdrawn.pem"), "").unwrap();
+    let [mut node] = Node::start([Region::new(dir.path(), "eu", &[])], |config| {
+        config.tls.client_ca = Some(at("client-ca.pem"));
+        config.tls.withdrawn = Some(at("withdrawn.pem"));
+    });
+    for command in ["allow workers consume orders", "assign ann workers", "assign bob workers"] {
+        node.done(&format!("access {command}"));
+    }
+    node.done("groups create mail --category orders");
+    let mut command = tokio::process::Command::from(anabranch(["groups", "consume", "mail"]));
+    command.envs(node.variables()).kill_on_drop(true);
+    command
+        .env("ANABRANCH_CERT", at("users/ann.pem"))
+        .env("ANABRANCH_KEY", at("users/ann-key.pem"));
+    let _consumer = command.spawn().unwrap();
+    node.done("append orders-1 Placed");
+    crate::groups::lag_falls_to(&node.root().group("mail"), 0).await;
+
+    node.process.kill();
+    withdraw(&at("withdrawn.pem"), &read(&at("users/ann.pem")));
+    for end in [".pem", "-key.pem"] {
+        std::fs::copy(at(&format!("users/bob{end}")), at(&format!("users/ann{end}"))).unwrap();
+    }
+    node.process.spawn(anabranch::<&str>([]));
+    node.await_done("append orders-1 Paid");
+    crate::groups::lag_falls_to(&node.root().group("mail"), 0).await;
+}
+
 #[test]
 fn regions_change_their_authority_without_a_restart_and_shut_out_a_stolen_key() {
     let (dir, regions) = two_regions_down();

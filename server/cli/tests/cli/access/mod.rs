@@ -11,6 +11,7 @@ mod kurrentdb;
 mod lanes;
 mod last_region;
 mod methods;
+mod projections;
 mod quotas;
 mod readers;
 mod recipes;

@@ -18,10 +18,13 @@ const SECRET: &str = "whsec_YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4";
 
 #[derive(Default)]
 struct Site {
-    /// Status for all posts; 0 drops the connection. With 200, an event of the type `Bad` gets 500.
+    /// Status for all posts; 0 drops the connection. With 200, an event of the type `Bad` gets 500, and one whose
+    /// type is a number gets that status.
     status: u16,
     posts: usize,
     ids: Vec<String>,
+    /// Header `x-team` of the last post.
+    team: Option<String>,
     /// Revisions that were accepted, by stream.
     accepted: BTreeMap<String, Vec<u64>>,
 }
@@ -56,7 +59,9 @@ impl Target {
         let site = &mut *self.site.lock().unwrap();
         site.posts += 1;
         site.ids.push(header("webhook-id: ").unwrap().to_owned());
-        let status = if site.status == 200 && event["type"] == "Bad" { 500 } else { site.status };
+        let own = event["type"].as_str().unwrap().replace("Bad", "500").parse().ok();
+        let status = own.filter(|_| site.status == 200).unwrap_or(site.status);
+        site.team = header("x-team: ").map(str::to_owned);
         if status == 200 {
             let stream = event["stream"].as_str().unwrap().to_owned();
             site.accepted.entry(stream).or_default().push(event["revision"].as_u64().unwrap());
@@ -94,11 +99,15 @@ async fn group(node: &Node, attempts: u32) -> Group {
 }
 
 fn webhook(node: &Node, url: &str) -> Child {
+    webhook_with(node, url, &[])
+}
+
+fn webhook_with(node: &Node, url: &str, flags: &[&str]) -> Child {
     let mut command =
         Command::from(anabranch(["groups", "webhook", "hook", url, "--user", "hook"]));
     let is_certificate = |name: &str| name.ends_with("_CERT") || name.ends_with("_KEY");
     command.envs(node.variables().into_iter().filter(|(name, _)| !is_certificate(name)));
-    command.env("ANABRANCH_WEBHOOK_SECRET", SECRET).stderr(Stdio::piped());
+    command.args(flags).env("ANABRANCH_WEBHOOK_SECRET", SECRET).stderr(Stdio::piped());
     command.kill_on_drop(true).spawn().unwrap()
 }
 
@@ -158,6 +167,62 @@ async fn no_kind_of_outage_parks_an_event() {
         let accepted = target.site.lock().unwrap().accepted.clone();
         assert_eq!(Vec::from_iter(accepted.into_values()), vec![Vec::from_iter(0..round); 20]);
     }
+}
+
+#[tokio::test]
+async fn an_event_for_which_the_target_is_busy_stops_only_its_stream_and_can_be_parked() {
+    for (attempts, status) in [(10, "503"), (1, "429")] {
+        let (_dir, node) = Node::alone();
+        let group = group(&node, attempts).await;
+        let root = node.root();
+        root.append("order-bad", [event(status), event("Placed")]).await.unwrap();
+        let target = Target::start(200);
+        let _webhook = webhook(&node, &target.url);
+        target.answers(200, 2).await;
+        for stream in 0..40 {
+            root.append(format!("order-{stream}"), event("Placed")).await.unwrap();
+        }
+        lag_falls_to(&group, 2).await;
+        let named = format!("order-bad  {status}: {status} ");
+        eventually("the cause is shown", || node.done("workers").contains(&named));
+        assert!(node.done("workers").starts_with("hook: webhook, lag 2 events"));
+        assert!(attempts == 1 || node.done("groups describe hook").contains(status));
+        assert_eq!(parked(&group).await, [""; 0]);
+        node.await_done("groups park hook order-bad");
+        lag_falls_to(&group, 0).await;
+        assert_eq!(target.site.lock().unwrap().accepted["order-bad"], [1]);
+    }
+}
+
+#[tokio::test]
+async fn a_webhook_tells_of_its_lost_node_and_continues_in_another_region() {
+    let (_dir, [mut eu, mut us]) = two_regions_with_a_group().await;
+    eu.await_done("groups move hook us");
+    let target = Target::start(200);
+    let address = anabranch_local::ports::free_address().to_string();
+    let flags = ["--fallback-region", &us.url, "--listen", &address, "--header", "X-Team: shop"];
+    let mut webhook = webhook_with(&eu, &target.url, &flags);
+    us.done("append order-1 Placed");
+    lag_falls_to(&us.root().group("hook"), 0).await;
+    assert_eq!(target.site.lock().unwrap().team.as_deref(), Some("shop"));
+    assert!(get(&address, "/metrics").contains("\nanabranch_webhook_accepted_posts_total 1\n"));
+    eu.process.kill();
+    us.done("append order-1 Paid");
+    lag_falls_to(&us.root().group("hook"), 0).await;
+    assert!(get(&address, "/ready").starts_with("HTTP/1.0 200"));
+    us.process.kill();
+    eventually("it is not ready", || get(&address, "/ready").starts_with("HTTP/1.0 503"));
+    us.process.spawn(anabranch::<&str>([]));
+    eventually("it is ready", || get(&address, "/ready").starts_with("HTTP/1.0 200"));
+    webhook.start_kill().unwrap();
+    let log = text(&webhook.wait_with_output().await.unwrap().stderr);
+    assert!(log.contains("; trying again") && log.contains("a node answers again"), "{log}");
+}
+
+fn get(address: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
+    std::io::read_to_string(stream).unwrap()
 }
 
 #[tokio::test]

@@ -5,10 +5,11 @@ use std::time::Duration;
 use anabranch_client::Event;
 use anabranch_core::happened::{RECOVERY_BYTES, RECOVERY_KEYS};
 use anabranch_core::{Limits, timer};
+use anabranch_procedures::webhook::{Cause, Failure, Target};
 use anabranch_server::env::{Clock, SystemClock};
 use anyhow::{Context, Result, bail};
-use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
-use reqwest::{Client, Response, Url, redirect};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
+use reqwest::{Client, Response, redirect};
 
 use super::signing::Secrets;
 use crate::commands::WrongUsage;
@@ -19,32 +20,17 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// Bytes of an answer that are read, so that its connection can be used again.
 const ANSWER_BYTES: usize = 64 * 1024;
 
-#[derive(Debug, Clone, Copy)]
-pub enum Cause {
-    /// The target takes no events now.
-    Down { retry_after: Duration },
-    /// The target wants no more events.
-    Gone,
-    /// Either the event or the target is at fault.
-    Unclear,
-}
-
-pub struct Failure {
-    pub cause: Cause,
-    /// Text for the group's record. It has neither the URL nor the answer's body, which may hold secrets.
-    pub reason: String,
-}
-
-pub struct Target {
+pub struct Url {
     http: Client,
-    url: Url,
+    url: reqwest::Url,
     secrets: Secrets,
     clock: SystemClock,
 }
 
-impl Target {
-    pub fn new(url: &str, secrets: Secrets) -> Result<Self> {
-        let url = Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
+impl Url {
+    pub fn new(url: &str, secrets: Secrets, headers: HeaderMap) -> Result<Self> {
+        let url =
+            reqwest::Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
         let Some(url) = url else {
             bail!(WrongUsage(
                 "the URL must begin with http:// or https://, and name a host".to_owned()
@@ -54,6 +40,7 @@ impl Target {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut http = Client::builder()
             .user_agent("anabranch")
+            .default_headers(headers)
             .redirect(redirect::Policy::none())
             .connect_timeout(CONNECT_WITHIN);
         if url.scheme() == "http" {
@@ -64,7 +51,20 @@ impl Target {
         Ok(Self { http, url, secrets, clock: SystemClock::new() })
     }
 
-    pub async fn post(&self, event: &Event, within: Duration) -> Result<(), Failure> {
+    /// Reads the header `Retry-After`, which has seconds or a date.
+    fn retry_after(&self, answer: &Response) -> Duration {
+        let text = answer.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let text = text.unwrap_or_default();
+        let seconds = text.parse().ok().or_else(|| {
+            let until = chrono::DateTime::parse_from_rfc2822(text).ok()?.timestamp();
+            u64::try_from(until).ok()?.checked_sub(self.clock.unix_ms() / 1_000)
+        });
+        Duration::from_secs(seconds.unwrap_or(0))
+    }
+}
+
+impl Target for Url {
+    async fn post(&self, event: &Event, within: Duration) -> Result<(), Failure> {
         let id = webhook_id(event);
         let unix_s = self.clock.unix_ms() / 1_000;
         let body = as_json(event);
@@ -81,7 +81,7 @@ impl Target {
             200..300 => None,
             410 => Some(Cause::Gone),
             // A proxy also answers 502 or 504 for one event that makes the target crash or hang.
-            429 | 503 => Some(Cause::Down { retry_after: self.retry_after(&answer) }),
+            429 | 503 => Some(Cause::Busy { retry_after: self.retry_after(&answer) }),
             _ => Some(Cause::Unclear),
         };
         let mut bytes = 0;
@@ -91,17 +91,6 @@ impl Target {
             bytes += chunk.len();
         }
         cause.map_or(Ok(()), |cause| Err(Failure { cause, reason: answer.status().to_string() }))
-    }
-
-    /// Reads the header `Retry-After`, which has seconds or a date.
-    fn retry_after(&self, answer: &Response) -> Duration {
-        let text = answer.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
-        let text = text.unwrap_or_default();
-        let seconds = text.parse().ok().or_else(|| {
-            let until = chrono::DateTime::parse_from_rfc2822(text).ok()?.timestamp();
-            u64::try_from(until).ok()?.checked_sub(self.clock.unix_ms() / 1_000)
-        });
-        Duration::from_secs(seconds.unwrap_or(0))
     }
 }
 
@@ -129,11 +118,7 @@ fn has_room(event: &Event) -> bool {
 
 fn unanswered(error: reqwest::Error) -> Failure {
     // After the connection is made, the event may be the one that makes the target hang or crash.
-    let cause = if error.is_connect() {
-        Cause::Down { retry_after: Duration::ZERO }
-    } else {
-        Cause::Unclear
-    };
+    let cause = if error.is_connect() { Cause::Unreachable } else { Cause::Unclear };
     Failure { cause, reason: anyhow::Error::from(error.without_url()).root_cause().to_string() }
 }
 
