@@ -17,6 +17,7 @@ use crate::checks::residency::Custody;
 use crate::checks::residency::marks::Sightings;
 use crate::checks::shards::Lived;
 use crate::checks::timers::Alarms;
+use crate::checks::webhooks::Hooks;
 
 /// Reports of a run. Those of a workload that did not run are empty.
 #[derive(Debug, Default)]
@@ -53,6 +54,8 @@ pub struct Reports {
     pub alarms: Alarms,
     /// Experiences of the clients of budgets and feeds.
     pub followed: Followed,
+    /// Experiences around the webhooks.
+    pub hooks: Hooks,
     /// Reads of single nodes, and from old cursors.
     pub readings: Readings,
 }

@@ -56,12 +56,14 @@ pub enum Feature {
     Timers,
     /// Clients copy aggregates from their feeds, and extend a definition while they append and retry.
     Feeds,
+    /// Webhooks post to targets that limit some customers, fail for some events, and are down once.
+    Webhooks,
 }
 
 use Feature::*;
 
 /// Each feature with its name, and the chance that a seed draws it.
-const ALL: [(Feature, &str, f64); 22] = [
+const ALL: [(Feature, &str, f64); 23] = [
     (Access, "access", 0.4),
     (Encryption, "encryption", 0.25),
     (Deletion, "deletion", 0.35),
@@ -84,6 +86,7 @@ const ALL: [(Feature, &str, f64); 22] = [
     (Backups, "backups", 0.3),
     (Timers, "timers", 0.35),
     (Feeds, "feeds", 0.3),
+    (Webhooks, "webhooks", 0.25),
 ];
 
 /// Features that switch another one on.

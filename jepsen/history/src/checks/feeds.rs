@@ -37,7 +37,7 @@ pub struct Spent {
     pub at: String,
     /// A number above 0, as text.
     pub tip: String,
-    /// Keys for a document. All their values are true.
+    /// Keys for a document. A key that is false may be corrected to true by a later request, but never back.
     pub labels: BTreeMap<String, bool>,
 }
 
@@ -85,7 +85,8 @@ pub const FORMS: [Form; 12] = [
         amounts(all).any(|amount| amount > 8).into()
     }),
     form("labels", "document", "labels merge $.labels", |all| {
-        json!(BTreeMap::from_iter(all.iter().flat_map(|one| &one.labels)))
+        let labels = BTreeSet::from_iter(all.iter().flat_map(|one| &one.labels));
+        json!(BTreeMap::from_iter(labels))
     }),
 ];
 

@@ -44,6 +44,7 @@ pub(crate) mod testing;
 pub mod timers;
 pub mod transactions;
 pub mod walks;
+pub mod webhooks;
 
 use crate::case::Case;
 use crate::evidence::Evidence;
@@ -112,6 +113,7 @@ pub fn with_reports(evidence: &Evidence, reports: &Reports) -> Vec<Verdict> {
         kurrentdb::check(&case, reports.log(), &reports.sessions),
         timers::check(&evidence.expectations, reports.log(), &reports.alarms),
         feeds::check(&evidence.expectations, reports.log(), &reports.followed),
+        webhooks::check(&reports.hooks),
         backups::check(&reports.backups),
     ];
     let general = ALL.iter().map(|check| check(&case));

@@ -25,6 +25,8 @@ pub const SET: &str = "Set";
 pub const RANG: &str = "Rang";
 /// Type of the event that goes with a cancellation.
 pub const STOPPED: &str = "Stopped";
+/// Type of the event that goes with a cancellation which holds only if the timer waits.
+pub const SWEPT: &str = "Swept";
 
 /// Lead from which a stamp does not show the time, and the largest error of a clock that is still trusted.
 const FAR_MS: u64 = 50_000;
@@ -60,6 +62,11 @@ fn is_due_by_true_time(log: &[Stored], set: &Stored, sent_ms: Option<&u64>, dela
     })
 }
 
+fn follows(later: &Stored, earlier: &Stored) -> bool {
+    later.held.covers_dot(&earlier.dot)
+        || (later.dot.origin == earlier.dot.origin && later.dot.seq > earlier.dot.seq)
+}
+
 /// Follows each timer through a log that was never purged.
 pub fn check(expectations: &Expectations, log: &[Stored], alarms: &Alarms) -> Verdict {
     let mut verdict = Verdict::new("timers", "a timer fires once and not early, or is cancelled");
@@ -70,13 +77,19 @@ pub fn check(expectations: &Expectations, log: &[Stored], alarms: &Alarms) -> Ve
             timers.entry(&one.event.payload).or_default().push(one);
         }
     }
+    let sweeps =
+        log.iter().filter(|one| category(&one.event.stream) == ALARMS && *one.event.kind == *SWEPT);
+    let sweeps = BTreeMap::from_iter(sweeps.map(|one| (&one.event.payload[..], one)));
     let kinds =
         |events: &[&Stored]| Vec::from_iter(events.iter().map(|one| one.event.kind.to_string()));
     for (payload, events) in &timers {
+        let sweep = sweeps.get(payload).filter(|sweep| follows(sweep, events[0]));
+        verdict.reach("a timer that was cancelled because it waited", sweep.is_some().into());
         let payload = String::from_utf8_lossy(payload);
         let delay_ms = payload.split_once(' ').and_then(|(_, delay)| delay.parse::<u64>().ok());
         let holds = match events[..] {
-            [set] => *set.event.kind == *SET && alarms.has_lost_home,
+            [set] => *set.event.kind == *SET && (alarms.has_lost_home || sweep.is_some()),
+            [_, end] if sweep.is_some_and(|sweep| follows(end, sweep)) => false,
             [set, end] if *set.event.kind == *SET && *end.event.kind == *RANG => {
                 verdict.reach(
                     "a timer that another region has fired",

@@ -140,10 +140,10 @@ impl Actor {
         self.followed().busy.remove(&self.name);
     }
 
-    /// Appends an event, which may lack members. Some go to a second region at the same time.
+    /// Appends an event, which may lack members. Some go to a second region at the same time, and some after a correction.
     async fn append(&mut self) {
         let random = &mut self.random;
-        let spent = Spent {
+        let mut spent = Spent {
             amount: random.random_bool(0.8).then(|| random.random_range(1..10)),
             who: random.random_bool(0.8).then(|| format!("p{}", random.random_range(0..4))),
             lines: (0..random.random_range(0..3)).map(|_| random.random_range(0..6)).collect(),
@@ -156,14 +156,26 @@ impl Actor {
             labels: [(format!("l{}", random.random_range(0..6)), true)].into(),
         };
         let stream = format!("{BUDGET}-{}", random.random_range(0..12));
-        let payload = json!(spent).to_string();
-        let event = event(SPENT).payload(payload).id(EventId(random.random()));
+        let id = EventId(random.random());
         let second = random.random_bool(0.3).then(|| random.random_range(0..self.clients.len()));
-        let send = |region: usize| {
-            let append = self.clients[region].append(&stream, event.clone());
-            append.first_sent(Duration::ZERO).timeout(PATIENCE).into_future()
+        let began = Instant::now();
+        let send = |region: usize, spent: &Spent, id| {
+            let event = event(SPENT).payload(json!(spent).to_string()).id(id);
+            let append = self.clients[region].append(&stream, event);
+            append.first_sent(began.elapsed()).timeout(PATIENCE).into_future()
         };
-        join_all(second.into_iter().chain([self.home]).map(send)).await;
+        let Some(second) = second.filter(|_| id.0[0].is_multiple_of(2)) else {
+            join_all(second.into_iter().chain([self.home]).map(|to| send(to, &spent, id))).await;
+            return;
+        };
+        // No later patch has this key, so a retry that overwrites the correction leaves a trace.
+        let key = id.to_string();
+        spent.labels = [(key.clone(), false)].into();
+        if send(self.home, &spent, id).await.is_ok() {
+            let corrected = Spent { labels: [(key, true)].into(), ..spent.clone() };
+            let _ = send(self.home, &corrected, EventId(id.0.map(|byte| !byte))).await;
+            let _ = send(second, &spent, id).await;
+        }
     }
 
     /// Follows the feed in small pages. In the end, it compares the copy with a query.

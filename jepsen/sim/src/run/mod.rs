@@ -17,6 +17,7 @@ mod timers;
 mod verdicts;
 mod waiting;
 mod wear;
+mod webhooks;
 mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,8 +3,11 @@
 
 use std::time::Duration;
 
-use anabranch_client::{AppendError, Client, HandOver, Refusal, cancel_timer, event};
-use anabranch_history::checks::timers::{ALARMS, Alarms, RANG, SET, STOPPED};
+use anabranch_client::{
+    AppendError, Client, HandOver, Refusal, cancel_timer, cancel_timer_if_waiting, cancel_timers,
+    event,
+};
+use anabranch_history::checks::timers::{ALARMS, Alarms, RANG, SET, STOPPED, SWEPT};
 use anabranch_workload::{Sites, Wanted};
 use futures_util::future::join_all;
 use parking_lot::{MappedMutexGuard, MutexGuard};
@@ -104,12 +107,18 @@ impl Actor {
                 1 => Some((delay_ms + self.random.random_range(0..300)).saturating_sub(200)),
                 _ => None,
             };
-            let alarm = Alarm {
+            let mut alarm = Alarm {
                 stream: self.any_stream(),
                 id: format!("{}-{}", self.name, tasks.len()),
                 delay_ms,
                 stop_ms,
             };
+            if tasks.len() % 3 == 2 {
+                // A stream of its own keeps the other timers from being swept too.
+                alarm.stream = format!("{ALARMS}-{}", alarm.id);
+                let after_ms = alarm.stop_ms.take().unwrap_or(0);
+                tasks.push(spawn_local(alarm.clone().sweep(self.client.clone(), after_ms)));
+            }
             tasks.push(spawn_local(alarm.run(self.client.clone(), self.shared.clone())));
             self.pause(PAUSE).await;
         }
@@ -127,6 +136,7 @@ impl Actor {
 }
 
 /// One timer, and the time after which its client cancels it.
+#[derive(Clone)]
 struct Alarm {
     stream: String,
     id: String,
@@ -135,6 +145,15 @@ struct Alarm {
 }
 
 impl Alarm {
+    /// Cancels the timer if it waits, without knowing whether it is scheduled yet.
+    async fn sweep(self, client: Client, after_ms: u64) {
+        sleep(Duration::from_millis(after_ms.max(1))).await;
+        let swept = event(SWEPT).payload(format!("{} {}", self.id, self.delay_ms));
+        let by_id = self.delay_ms.is_multiple_of(3);
+        let cancellation = if by_id { cancel_timer_if_waiting(self.id) } else { cancel_timers() };
+        let _ = client.append(self.stream, [swept, cancellation]).timeout(5 * PAUSE).await;
+    }
+
     async fn run(self, client: Client, shared: Shared) {
         let payload = format!("{} {}", self.id, self.delay_ms);
         let new = |kind: &str| event(kind).payload(payload.clone());

@@ -72,7 +72,8 @@ impl Run {
         let Reports { met, told, sessions, backups, lived, decisions, custody, sightings, .. } =
             &reports;
         let all = (met, told, sessions, backups, lived, decisions, custody, sightings);
-        let all = format!("{all:?} {:?} {:?}", reports.alarms, reports.followed);
+        let all =
+            format!("{all:?} {:?} {:?} {:?}", reports.alarms, reports.followed, reports.hooks);
         let hash = blake3::hash(all.as_bytes()).to_hex();
         self.cluster.journal().note(format!("reports of the workloads: {hash:.16}"));
         reports

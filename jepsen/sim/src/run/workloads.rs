@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::hosts::{Shared, Stage};
 use super::{
     backups, conditions, feeds, guarded, kafka, kurrentdb, purging, residency, sharded, timers,
+    webhooks,
 };
 use crate::cluster::Cluster;
 use crate::feature::{Feature, Features};
@@ -68,7 +69,7 @@ impl Workload {
     }
 }
 
-static ALL: [Workload; 15] = [
+static ALL: [Workload; 16] = [
     Workload {
         clients: Some(guarded::clients),
         has_rested: |reports, _| reports.met.busy.is_empty(),
@@ -132,6 +133,11 @@ static ALL: [Workload; 15] = [
             Feature::Feeds,
             &["$definition", checks::feeds::BUDGET, checks::deletion::IDLE],
         )
+    },
+    Workload {
+        clients: Some(webhooks::clients),
+        has_rested: |reports, _| reports.hooks.busy.is_empty(),
+        ..Workload::of(Feature::Webhooks, &[checks::webhooks::HOOKED])
     },
     Workload { clients: Some(backups::clients), ..Workload::of(Feature::Backups, &[]) },
     Workload {
