@@ -305,6 +305,23 @@ groups:
         annotations:
           summary: "{{ $labels.region }}: group {{ $labels.group }} has {{ $value }} parked events"
           runbook_url: docs/runbooks/groups.md
+      # A worker that has moved is silent in the region that it has left.
+      - alert: AnabranchWorkerStopped
+        expr: >-
+          max by (installation, kind, worker) (anabranch_worker_blocked and ignoring (event) anabranch_worker_silent_seconds == 0) > 0
+          or min by (installation, kind, worker) (anabranch_worker_silent_seconds) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the {{ $labels.kind }} {{ $labels.worker }} is blocked or silent"
+          runbook_url: docs/runbooks/groups.md
+      - alert: AnabranchProjectionParks
+        expr: max by (installation, region, worker) (anabranch_projection_parked_events) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: projection {{ $labels.worker }} has {{ $value }} parked events"
+          runbook_url: docs/runbooks/groups.md
       - alert: AnabranchTimersHeld
         expr: max by (installation) (anabranch_timers_held_seconds) > 3600
         for: 5m

@@ -326,6 +326,30 @@ tests:
           - exp_labels: {severity: ticket, region: eu, group: billing}
             exp_annotations: {summary: "eu: group billing has 3 parked events", runbook_url: docs/runbooks/groups.md}
 
+  - name: Workers that are blocked, have died, have moved, or park
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_worker_blocked{region="eu", kind="webhook", worker="billing", event="eu/0a/0:7"}', values: 1x30}
+      - {series: 'anabranch_worker_silent_seconds{region="eu", kind="webhook", worker="billing"}', values: 0x30}
+      - {series: 'anabranch_worker_silent_seconds{region="eu", kind="projection", worker="dead"}', values: 60+60x30}
+      - {series: 'anabranch_worker_blocked{region="eu", kind="projection", worker="moved"}', values: 1x30}
+      - {series: 'anabranch_worker_silent_seconds{region="eu", kind="projection", worker="moved"}', values: 60+60x30}
+      - {series: 'anabranch_worker_silent_seconds{region="us", kind="projection", worker="moved"}', values: 0x30}
+      - {series: 'anabranch_projection_parked_events{region="us", worker="moved"}', values: 2x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: AnabranchWorkerStopped
+        exp_alerts:
+          - exp_labels: {severity: ticket, kind: webhook, worker: billing}
+            exp_annotations: {summary: "the webhook billing is blocked or silent", runbook_url: docs/runbooks/groups.md}
+          - exp_labels: {severity: ticket, kind: projection, worker: dead}
+            exp_annotations: {summary: "the projection dead is blocked or silent", runbook_url: docs/runbooks/groups.md}
+      - eval_time: 10m
+        alertname: AnabranchProjectionParks
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: us, worker: moved}
+            exp_annotations: {summary: "us: projection moved has 2 parked events", runbook_url: docs/runbooks/groups.md}
+
   - name: A hold on timers that was forgotten
     interval: 1m
     input_series:

@@ -103,6 +103,8 @@ verify:
 #     replicas: 1
 #     maxReplicas: 0     # Above 0, KEDA scales from `replicas` up to this.
 #     lagThreshold: 100  # Waiting events for which KEDA asks for one pod.
+#     args: []           # Further flags, such as --header=@/webhook/headers for the key `headers` of the secret.
+#     env: []            # Further variables, such as SSL_CERT_FILE.
 #     resources: {}
 webhooks: {}
 

@@ -4,8 +4,9 @@
 {{- $name := printf "%s-webhook-%s" $.Release.Name $key }}
 {{- $group := $webhook.group | default $key }}
 {{- $replicas := dig "replicas" 1 $webhook | int }}
-{{- $args := list "groups" "webhook" "--secret-file=/webhook/signing-secret" (printf "--concurrency=%d" ($webhook.concurrency | default 16 | int)) "--" $group $webhook.url }}
-{{- $worker := dict "root" $ "kind" "webhook" "key" $key "values" $webhook "args" $args }}
+{{- $args := list "groups" "webhook" "--secret-file=/webhook/signing-secret" (printf "--concurrency=%d" ($webhook.concurrency | default 16 | int)) "--listen=0.0.0.0:9100" }}
+{{- $args = concat $args ($webhook.args | default list) (list "--" $group $webhook.url) }}
+{{- $worker := dict "root" $ "kind" "webhook" "key" $key "values" $webhook "args" $args "env" $webhook.env "port" 9100 }}
 {{- if not $webhook.maxReplicas }}{{ $_ := set $worker "replicas" $replicas }}{{ end }}
 ---
 {{ include "anabranch.worker" $worker }}

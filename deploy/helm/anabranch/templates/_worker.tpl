@@ -1,5 +1,5 @@
 {{- /* Deployment of a command that is a client of the region. It takes `root`, `kind`, `key`, `values` and `args`, and
-optionally `replicas` and `env`. The secret of `values` is mounted at /KIND. */ -}}
+optionally `replicas`, `env`, and the `port` of its probe and its metrics. The secret of `values` is mounted at /KIND. */ -}}
 {{- define "anabranch.worker" -}}
 {{- $root := .root }}
 {{- $hasTls := or $root.Values.access $root.Values.tls.api }}
@@ -46,6 +46,10 @@ spec:
             {{- range .env }}
             - {{ toJson . }}
             {{- end }}
+          {{- with .port }}
+          ports: [{name: metrics, containerPort: {{ . }}}]
+          readinessProbe: {httpGet: {path: /ready, port: metrics}}
+          {{- end }}
           resources: {{ .values.resources | default (dict "requests" (dict "cpu" "100m" "memory" "64Mi")) | toJson }}
           volumeMounts:
             - {name: certs, mountPath: /certs, readOnly: true}
