@@ -266,8 +266,7 @@ impl<'a, M: ReadModel> Follower<'a, M> {
             return Ok(());
         };
         let waited = self.missing_since.get_or_insert_with(Instant::now).elapsed();
-        // A subject that is forgotten again only has its rows erased again.
-        if !is_lost && !lost.is_empty() && self.of.give_up_after.is_none_or(|it| waited < it) {
+        if !is_lost && self.of.give_up_after.is_none_or(|it| waited < it) {
             self.of.monitor.say(MISSING);
             return Ok(());
         }
