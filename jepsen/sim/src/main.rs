@@ -43,6 +43,9 @@ struct Args {
     /// First runs the seeds that failed in the past.
     #[arg(long)]
     corpus: bool,
+    /// Runs only the first, second or third of every three of those seeds.
+    #[arg(long, requires = "corpus", value_parser = clap::value_parser!(u8).range(1..=3))]
+    third: Option<u8>,
     /// Runs seeds for this many minutes, beginning with the first seed of --seeds.
     #[arg(long)]
     minutes: Option<u64>,
@@ -240,7 +243,8 @@ fn campaign(args: &Args, first: Vec<Job>) -> Campaign {
 /// Makes many runs. Returns true if all laws hold in all of them.
 fn many(args: &Args) -> anyhow::Result<bool> {
     let first = if args.corpus { corpus::jobs().map_err(anyhow::Error::msg)? } else { Vec::new() };
-    let tally = campaign(args, first).run()?;
+    let (skipped, step) = args.third.map_or((0, 1), |third| (usize::from(third) - 1, 3));
+    let tally = campaign(args, first.into_iter().skip(skipped).step_by(step).collect()).run()?;
     figures(&tally);
     for Failure { job, words, excerpt, .. } in &tally.failures {
         println!("\nseed {} failed: {words}", job.seed);
