@@ -126,7 +126,7 @@ impl Processes {
             self.nodes.push(Node { process: Some(start(&self.binary, &data)?), data });
         }
         let nodes = self.plan.members(at).iter().map(|node| format!("http://{}", node.api));
-        self.endpoints.push(Endpoints { region, nodes: nodes.collect() });
+        self.endpoints.push(Endpoints { region, nodes: nodes.collect(), login: None });
         Ok(())
     }
 

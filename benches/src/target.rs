@@ -183,7 +183,7 @@ impl Target {
                 endpoints.iter().all(|known| known.region != region),
                 "{address} is in region {region} like another endpoint; give one for each region"
             );
-            endpoints.push(Endpoints { region, nodes: vec![address.clone()] });
+            endpoints.push(Endpoints { region, nodes: vec![address.clone()], login: None });
         }
         Ok(Self { nodes: Nodes::Given, endpoints })
     }
@@ -264,7 +264,7 @@ impl Target {
             socket.bind(([127, 0, 0, host], 0).into())?;
             socket.connect((Ipv4Addr::LOCALHOST, node.port_u16().unwrap_or(80)).into()).await
         };
-        let Endpoints { region, nodes } = &self.endpoints[0];
+        let Endpoints { region, nodes, .. } = &self.endpoints[0];
         Ok(Client::builder().region(region.as_str(), nodes).connector(dial).build()?)
     }
 

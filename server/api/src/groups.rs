@@ -432,7 +432,7 @@ fn concerns(shard: &Shard, region: &Region, name: &str, asked: &Asked) -> bool {
     }
 }
 
-fn check_member(pass: &Pass, settings: &Settings) -> Result<(), Status> {
+pub(super) fn check_member(pass: &Pass, settings: &Settings) -> Result<(), Status> {
     of_group(settings).iter().try_for_each(|rule| pass.check(rule)).map_err(refusal_status)
 }
 

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use super::groups::sees;
+use super::groups::{check_member, named, sees};
 use super::refusal::of_read;
 
 const LIST: &str = "/anabranch.v1.Workers/List";
@@ -41,8 +41,14 @@ impl Workers for Api {
         let leader = self.leader_to_ask(&request);
         let mut report = request.into_inner();
         self.check_report(&mut report)?;
-        if !may_see(&pass, &report.category) {
-            pass.check(&Verb::Read.on(streams_of(&report.category))).map_err(refusal_status)?;
+        if report.kind() == WorkerKind::Projection {
+            pass.check_some(&Verb::Read.on(streams_of(&report.category)))
+                .map_err(refusal_status)?;
+        } else {
+            let shard = self.gateway.shards().first();
+            shard
+                .state()
+                .region(|region| check_member(&pass, named(region, &report.name)?.settings()))?;
         }
         match leader {
             Some(address) => drop(self.ask_keeper(&address, REPORT, report).await?),
@@ -64,7 +70,8 @@ impl Workers for Api {
             }
             None => self.gateway.reported_workers().map_err(refusal_status)?,
         };
-        workers.retain(|worker| pass.may(&Rule::OPERATE) || may_see(&pass, &worker.category));
+        let first = self.gateway.shards().first();
+        first.state().region(|region| workers.retain(|worker| may_see(&pass, region, worker)));
         if !request.get_ref().only_reported {
             let shards = Vec::from_iter(self.gateway.shards().iter().cloned());
             let unix_ms = self.gateway.clock().unix_ms();
@@ -118,8 +125,11 @@ fn streams_of(category: &str) -> Streams {
     if category.is_empty() { Streams::ALL } else { Streams::Category(category.to_owned()) }
 }
 
-fn may_see(pass: &Pass, category: &str) -> bool {
-    [Verb::Read, Verb::Consume].iter().any(|verb| pass.may(&verb.on(streams_of(category))))
+fn may_see(pass: &Pass, region: &Region, worker: &Worker) -> bool {
+    if worker.kind() == WorkerKind::Webhook {
+        return region.groups().named(&worker.name).is_ok_and(|group| sees(pass, group));
+    }
+    pass.may(&Rule::OPERATE) || pass.may(&Verb::Read.on(streams_of(&worker.category)))
 }
 
 /// Returns all workers by name. The report of a webhook adds to its group.

@@ -65,12 +65,19 @@ def transfer(request: Json) -> None:
 
 def issue(group: str, placed: Json) -> None:
     """Writes the output of an order. Each return of the event would count as a retry, and the eleventh would park it."""
+    is_retry = False
     while True:
         try:
+            # This protocol has no session. So only a read tells if the order was lost with the region meanwhile.
+            if is_retry:
+                client(f"output of {group}").get_stream(f"kurrentdborder-{placed['id']}")
             # An event can come twice. The id and the expected revision make the second append harmless.
             stream = f"kurrentdb{OUTPUTS[group]}-{placed['id']}"
             return append(f"output of {group}", stream, "Issued", placed, StreamState.NO_STREAM)
+        except NotFoundError:
+            return
         except PASSING as error:
+            is_retry = True
             note(error)
             time.sleep(0.5)
 

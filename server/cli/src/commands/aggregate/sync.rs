@@ -104,6 +104,13 @@ async fn keep_up(
                     "the cursor of the table {name} {problem}; choose another table with --table, or drop this one"
                 )
             }
+            Err(Failure::Projection(ProjectionError::Read(ReadError::Invalid {
+                field, ..
+            }))) if field == "cursor.installation" => {
+                bail!(
+                    "the table {name} belongs to another installation; choose another table with --table, or drop this one"
+                )
+            }
             Err(Failure::Projection(ProjectionError::Read(error))) => return Err(why(error)),
             Err(other) => return Err(anyhow!(other)),
         }
