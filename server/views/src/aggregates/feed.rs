@@ -110,8 +110,12 @@ fn plan(
 ) -> Result<Option<BTreeSet<String>>, AggregateError> {
     let definition = served.definition();
     let now = present(served, view, held);
-    // Another node may have been further in the global order. This one shows older final values until it is there too.
+    // Another node may have been further in the global order. This one shows older final values until it is there too, so
+    // the events that are not final here are reported again.
     for cuts in place.round.iter_mut().map(|round| &mut round.to).chain([&mut place.done]) {
+        if !now.settled.covers(&cuts.settled) {
+            cuts.held = cuts.held.meet(&now.settled);
+        }
         cuts.settled = cuts.settled.meet(&now.settled);
     }
     let edition = Edition::of(definition);

@@ -136,6 +136,23 @@ async fn a_copy_that_moves_between_regions_equals_the_aggregates() {
     }
 }
 
+#[tokio::test]
+async fn a_copy_gets_the_final_values_of_a_region_that_is_behind_in_the_global_order() {
+    let sites = ["eu", "us"].map(|region| Site::new(region, &["eu", "us"], 16));
+    sites.iter().for_each(|site| site.finalize());
+    sites[0].append(1, vec![vec![version(1, true)]]);
+    settle(&sites, 2);
+    sites[0].append(10, vec![vec![change("file-1", 1, 0, "a")]]);
+    sites.iter().for_each(|site| site.close(11));
+    sites[1].import(&sites[0], usize::MAX);
+    let [mut eu, mut us] = sites.each_ref().map(Kept::new);
+    let mut copy = Replica::default();
+    copy.check(&mut us, "the event is final").await;
+    let ahead = copy.rows.clone();
+    copy.check(&mut eu, "eu has not heard that").await;
+    assert_ne!(copy.rows, ahead);
+}
+
 /// Returns a region with 100 aggregates, and a copy of them.
 async fn hundred() -> (Kept, Replica) {
     let site = Site::new("eu", &["eu"], 16);
