@@ -282,6 +282,11 @@ impl<'a, M: ReadModel> Follower<'a, M> {
             self.of.monitor.say("the tables have lost events; implement `undo`, or rebuild");
             return Err(ProjectionError::Read(error).into());
         }
+        if new.forgotten != self.place.forgotten {
+            tracing::warn!(
+                "the forgetting of a subject is lost; repeat the last calls of `forget`"
+            );
+        }
         self.rows.commit().await
     }
 

@@ -89,7 +89,12 @@ impl Monitor {
         };
         let report = || {
             let ProjectionStatus { lag, problem, parked } = self.status();
-            ReportRequest { lag_ms: lag.as_millis() as u64, problem, parked, ..named.clone() }
+            ReportRequest {
+                lag_ms: lag.as_nanos().div_ceil(1_000_000) as u64,
+                problem,
+                parked,
+                ..named.clone()
+            }
         };
         let reporter = client.reporter();
         let mut farewell = Farewell(Some((reporter.clone(), named.clone())));

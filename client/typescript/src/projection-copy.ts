@@ -175,6 +175,9 @@ export abstract class Copy<C extends Connection> {
 
 function stoppedBy(error: unknown): ProjectionProblem {
   if (error instanceof WriteLost) return { reason: "stopped, because the tables have lost events; rebuild them, or give it `undo`" };
+  if (error instanceof Refused && error.refusal.invalid?.field === "cursor.installation") {
+    return { reason: "stopped, because the tables belong to another installation; rebuild them" };
+  }
   if (error instanceof Refused && error.refusal.denied) {
     return { reason: "stopped, because its user may not read the events; see `anabranch access allow`" };
   }

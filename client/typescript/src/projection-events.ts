@@ -36,6 +36,7 @@ interface Loss {
   place: Place;
   /** Ranges to undo. Empty if only forgettings are lost. */
   events: LostEvents[];
+  hasForgettings: boolean;
 }
 
 export class EventCopy<C extends Connection> extends Copy<C> {
@@ -173,17 +174,19 @@ export class EventCopy<C extends Connection> extends Copy<C> {
       const events = await withoutLost(this.place.cursor);
       const subjects = this.rows.forgets ? await withoutLost(this.place.forgotten) : undefined;
       const place = { cursor: encoded(events.cursor), forgotten: subjects && encoded(subjects.cursor) };
-      return events.lost.length > 0 || subjects?.lost.length ? { place, events: events.lost } : undefined;
+      const hasForgettings = Boolean(subjects?.lost.length);
+      return events.lost.length > 0 || hasForgettings ? { place, events: events.lost, hasForgettings } : undefined;
     } catch (error) {
       if (!(error instanceof Unavailable)) throw error;
     }
   }
 
   /** Undoes the events in the transaction that takes them out of the cursor. So they count once if they return. */
-  private async giveUp({ place, events }: Loss): Promise<void> {
+  private async giveUp({ place, events, hasForgettings }: Loss): Promise<void> {
     this.missingSince = undefined;
     if (!(await this.commit(place, events.length > 0 ? this.undo(events) : undefined))) return;
     for (const { first, last, region } of events) this.monitor.log(`has undone the events ${first} to ${last} of ${region}`);
+    if (hasForgettings) this.monitor.log("the forgetting of a subject is lost; repeat the last calls of `forget`");
   }
 
   private *undo(lost: LostEvents[]): Steps {

@@ -29,6 +29,8 @@ impl Api {
         read: v1::ReadRequest,
     ) -> Result<bool, Status> {
         let mut cursor = cursor_of(&read)?;
+        let given = cursor.context.given();
+        self.gateway.check_installation("cursor", &given).await.map_err(refusal_status)?;
         for shard in self.gateway.shards().iter() {
             let replaced = replaced_in(shard, &cursor.context).await;
             for gone in replaced.map_err(|error| of_read(error.into()))? {

@@ -35,6 +35,8 @@ pub trait Target {
 pub enum Notice<'a> {
     #[error("{}@{}: {reason}; its stream waits, and the others continue", event.stream, event.revision)]
     Failing { event: &'a Event, reason: &'a str },
+    #[error("{}@{}: {reason}; it is parked, and its stream continues", event.stream, event.revision)]
+    Parked { event: &'a Event, reason: &'a str },
     #[error("{reason}; the target seems to be down, so failed events are repeated one at a time")]
     Outage { reason: &'a str },
     #[error("the target has accepted an event; continuing")]
@@ -77,6 +79,10 @@ struct State {
     backoff: Backoff,
     /// Last failure of each event that the backoff remembers.
     problems: BTreeMap<Dot, WorkerProblem>,
+    /// Reason of the last post that has failed.
+    last_reason: String,
+    /// Reason why the group hands out nothing.
+    store_problem: Option<String>,
     health: Health,
     is_gone: bool,
 }
@@ -89,6 +95,8 @@ pub struct Webhook<T> {
     named: ReportRequest,
     target: T,
     at_once: usize,
+    /// Number of attempts that the group allows.
+    attempts: u32,
     began: Instant,
     state: Mutex<State>,
     gone: Notify,
@@ -116,18 +124,35 @@ impl<T: Target> Webhook<T> {
         let state = Mutex::new(State {
             backoff: Backoff::new(settings.attempts, at_once),
             problems: BTreeMap::new(),
+            last_reason: String::new(),
+            store_problem: None,
             health: Health::default(),
             is_gone: false,
         });
         let (began, gone) = (Instant::now(), Notify::new());
-        Ok(Self { client, group, named, target, at_once, began, state, gone })
+        Ok(Self {
+            client,
+            group,
+            named,
+            target,
+            at_once,
+            attempts: settings.attempts,
+            began,
+            state,
+            gone,
+        })
     }
 
     /// Returns the present state.
     pub fn health(&self) -> Health {
-        let State { backoff, health, .. } = &*self.state.lock();
+        let State { backoff, health, store_problem, .. } = &*self.state.lock();
         let failing = backoff.failing(self.began.elapsed()).count() as u64;
-        Health { failing, is_outage: backoff.is_outage(), ..*health }
+        Health {
+            failing,
+            is_outage: backoff.is_outage(),
+            lacks_store: store_problem.is_some(),
+            ..*health
+        }
     }
 
     /// Posts events until `stop` is done.
@@ -179,7 +204,7 @@ impl<T: Target> Webhook<T> {
         };
         // The rest of the time is for the settlement.
         let failure = self.target.post(event, *timeout / 2).await.err();
-        let State { backoff, problems, health, is_gone } = &mut *self.state.lock();
+        let State { backoff, problems, last_reason, health, is_gone, .. } = &mut *self.state.lock();
         let was_outage = backoff.is_outage();
         let answer = failure.as_ref().map_or(Ok(()), |failure| Err(failure.cause));
         let verdict = backoff.judge(self.began.elapsed(), post, answer);
@@ -192,6 +217,7 @@ impl<T: Target> Webhook<T> {
             return Outcome::Done;
         };
         health.failed += 1;
+        last_reason.clone_from(&reason);
         let is_new = problems.insert(event.dot.clone(), event.problem(&reason)).is_none();
         if cause == Cause::Gone {
             *is_gone = true;
@@ -206,7 +232,10 @@ impl<T: Target> Webhook<T> {
             Verdict::Done => Outcome::Done,
             Verdict::Retry(Some(delay)) => delivery.retry_after(delay, reason),
             Verdict::Retry(None) => {
-                // The group shows this failure, and may park the event.
+                if *attempt >= self.attempts {
+                    tell(Notice::Parked { event, reason: &reason });
+                }
+                // The group shows this failure.
                 problems.entry(event.dot.clone()).and_modify(|one| one.reason.clear());
                 Outcome::Retry(reason)
             }
@@ -216,8 +245,8 @@ impl<T: Target> Webhook<T> {
 
     /// Takes the outcome of the last call to the store.
     async fn note(&self, problem: Option<&ReadError>, tell: &impl Fn(Notice<'_>)) {
-        let lacked =
-            std::mem::replace(&mut self.state.lock().health.lacks_store, problem.is_some());
+        let reason = problem.map(ReadError::to_string);
+        let lacked = std::mem::replace(&mut self.state.lock().store_problem, reason).is_some();
         match problem {
             Some(error) if !lacked => tell(Notice::NoNode(error)),
             None if lacked => tell(Notice::NodeBack),
@@ -233,19 +262,27 @@ impl<T: Target> Webhook<T> {
 
     fn report(&self) -> ReportRequest {
         let now = self.began.elapsed();
-        let State { backoff, problems, .. } = &mut *self.state.lock();
+        let State { backoff, problems, last_reason, store_problem, .. } = &mut *self.state.lock();
         backoff.tidy(now);
         problems.retain(|event, _| backoff.has_failed(event));
         let mut failing = backoff.failing(now).filter_map(|event| problems.get(event));
-        let remedy = if backoff.is_outage() {
-            "the target seems to be down, and the events wait in the group"
-        } else {
-            "`anabranch groups park` lets its stream continue"
+        let first = failing.find(|one| !one.reason.is_empty()).cloned();
+        let problem = match (store_problem.clone(), first) {
+            (Some(reason), _) => Some(WorkerProblem { reason, ..WorkerProblem::default() }),
+            (None, Some(first)) if backoff.is_outage() => {
+                let reason = format!(
+                    "{last_reason}; the target seems to be down, and the events wait in the group"
+                );
+                Some(WorkerProblem { reason, ..first })
+            }
+            (None, first) => first.map(|first| WorkerProblem {
+                reason: format!(
+                    "{}; `anabranch groups park` lets its stream continue",
+                    first.reason
+                ),
+                ..first
+            }),
         };
-        let problem = failing.find(|one| !one.reason.is_empty()).map(|one| WorkerProblem {
-            reason: format!("{}; {remedy}", one.reason),
-            ..one.clone()
-        });
         ReportRequest { problem, ..self.named.clone() }
     }
 }

@@ -191,6 +191,8 @@ def rebuild(tables: Tables) -> None:
 def _stopped_by(error: Exception) -> ProjectionProblem:
     if isinstance(error, WriteLost):
         return ProjectionProblem("stopped, because the tables have lost events; rebuild them, or give it `undo`")
+    if isinstance(error, Refused) and error.refusal.invalid.field == "cursor.installation":
+        return ProjectionProblem("stopped, because the tables belong to another installation; rebuild them")
     if isinstance(error, Refused) and error.reason == "denied":
         return ProjectionProblem("stopped, because its user may not read the events; see `anabranch access allow`")
     return ProjectionProblem(f"stopped with {type(error).__name__}; see the application's log")

@@ -52,6 +52,7 @@ class EventOptions:
 class _Loss:
     place: Place  # saved place without the lost events
     events: list[LostEvents]  # ranges to undo; empty if only forgettings are lost
+    has_forgettings: bool
 
 
 class EventCopy(Copy):
@@ -200,7 +201,8 @@ class EventCopy(Copy):
         except Unavailable:
             return None
         place = Place(encoded(events.cursor), encoded(subjects.cursor) if subjects else None)
-        return _Loss(place, events.lost) if events.lost or (subjects and subjects.lost) else None
+        has_forgettings = bool(subjects and subjects.lost)
+        return _Loss(place, events.lost, has_forgettings) if events.lost or has_forgettings else None
 
     def _give_up(self, loss: _Loss) -> None:
         """Undoes the events in the transaction that takes them out of the cursor. So they count once if they return."""
@@ -214,6 +216,8 @@ class EventCopy(Copy):
         if self._commit(loss.place, work):
             for each in loss.events:
                 self._monitor.log(f"has undone the events {each.first} to {each.last} of {each.region}")
+            if loss.has_forgettings:
+                self._monitor.log("the forgetting of a subject is lost; repeat the last calls of `forget`")
 
 
 def _described(event: Event) -> str:

@@ -58,12 +58,14 @@ impl Reports {
         let mut workers = BTreeMap::<&Key, Worker>::new();
         for ((key, _), (report, heard)) in reports {
             let silence = Some(now - *heard).filter(|silence| *silence > SILENT_AFTER);
+            // The event at which a process has stopped keeps ageing.
+            let aged_ms = if report.lag_ms > 0 { (now - *heard).as_millis() as u64 } else { 0 };
             let earlier = workers.remove(key).unwrap_or_default();
             let worker = Worker {
                 kind: report.kind,
                 name: report.name.clone(),
                 category: report.category.clone(),
-                lag_ms: report.lag_ms.max(earlier.lag_ms),
+                lag_ms: report.lag_ms.saturating_add(aged_ms).max(earlier.lag_ms),
                 lag_events: None,
                 problem: report.problem.clone().or(earlier.problem),
                 parked: report.parked,
@@ -127,10 +129,13 @@ mod tests {
         let reports = &mut Reports::default();
         let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
-        reports.take(at(0), report(1, Some("apply failed"))).unwrap();
+        reports
+            .take(at(0), ReportRequest { lag_ms: 5, ..report(1, Some("apply failed")) })
+            .unwrap();
         reports.take(at(1), report(2, None)).unwrap();
         assert_eq!(shown(reports, at(2)), [(Some("apply failed".into()), 0)]);
         assert_eq!(shown(reports, at(61)), [(Some("apply failed".into()), 60_000)]);
+        assert_eq!(reports.workers(at(61))[0].lag_ms, 61_005);
         reports.take(at(62), report(3, None)).unwrap();
         assert_eq!(shown(reports, at(62)), [(None, 0)]);
         reports.take(at(63), ReportRequest { leaving: true, ..report(3, None) }).unwrap();

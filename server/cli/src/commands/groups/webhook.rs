@@ -8,9 +8,10 @@ mod target;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use anabranch_client::{ReadError, WriteLost};
 use anabranch_core::groups::HELD_MAX;
 use anabranch_procedures::webhook::{Error, Webhook};
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 use super::Named;
 use crate::commands::Exit;
@@ -71,6 +72,11 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     match webhook.run(signal.asked(), |notice| eprintln!("{}", clean(&notice.to_string()))).await {
         Ok(()) => Ok(Exit::Done),
+        Err(Error::Store(ReadError::WriteLost(WriteLost { first, last }))) => {
+            bail!(
+                "the events {first} to {last} are lost, and may have been posted; start the webhook again to continue"
+            )
+        }
         Err(Error::Store(error)) => Err(explain(error)),
         Err(gone @ Error::Gone) => Err(gone.into()),
     }

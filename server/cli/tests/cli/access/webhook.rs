@@ -214,6 +214,8 @@ async fn a_webhook_tells_of_its_lost_node_and_continues_in_another_region() {
     eventually("it is not ready", || get(&address, "/ready").starts_with("HTTP/1.0 503"));
     us.process.spawn(anabranch::<&str>([]));
     eventually("it is ready", || get(&address, "/ready").starts_with("HTTP/1.0 200"));
+    us.await_done("groups move hook eu --force");
+    eventually("it names the home that is down", || us.done("workers").contains("its home eu"));
     webhook.start_kill().unwrap();
     let log = text(&webhook.wait_with_output().await.unwrap().stderr);
     assert!(log.contains("; trying again") && log.contains("a node answers again"), "{log}");
