@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::{Region, ShardId};
+use anabranch_core::{Region, ShardId, timer};
 use anabranch_engine::gateway::validate::at_most;
 use anabranch_engine::gateway::{Failed, Pass};
 use anabranch_engine::shard::Shard;
@@ -115,7 +115,8 @@ fn by_id(
     after: &str,
     limit: usize,
 ) -> Result<v1::ListTimersResponse, Status> {
-    let positions = timers::of_stream(&**shard.state(), stream, after, limit);
+    // The records with this id are no timer, and sort before all others.
+    let positions = timers::of_stream(&**shard.state(), stream, after.max(timer::ANY), limit);
     let timers = Vec::from_iter(read(shard, &positions)?.iter().map(wire));
     let last = timers.last().filter(|_| positions.len() == limit);
     Ok(v1::ListTimersResponse {

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use anabranch_client::{Client, Event, NewEvent, TimerState, cancel_timer, event};
+use anabranch_client::wire::ListTimersRequest;
+use anabranch_client::wire::timers_client::TimersClient;
+use anabranch_client::{
+    Client, Event, EventId, NewEvent, TimerState, cancel_timer, cancel_timers, event,
+};
 
 use crate::anabranch;
 use crate::deleting::is_in_log;
@@ -210,4 +214,25 @@ fn a_timer_fires_beside_the_imported_event_of_an_earlier_one_with_its_id() {
     at(&new, &format!("import {}", file.display()));
     fire(&new, 2);
     assert_eq!(at(&new, "read --stream loan-1").lines().count(), 2);
+}
+
+#[tokio::test]
+async fn a_retried_cancellation_of_all_timers_spares_later_ones_and_hides_none() {
+    let (_dir, [eu, us]) = two_regions();
+    agree(&us);
+    at(&us, "homes declare show eu --wait");
+    let in_us = client("us", &us);
+    in_us.append("show-1", [later("Never", "a"), later("Never", "b")]).await.unwrap();
+    let closing = [event("Closed").id(EventId([1; 16])), cancel_timers()];
+    assert_eq!(
+        in_us.append("show-1", closing.clone()).await.unwrap().revision_of("show-1"),
+        Some(0)
+    );
+    assert_eq!(state(&in_us, "show-1", "b").await, Some(TimerState::Cancelled));
+    in_us.append("show-1", later("Never", "c")).await.unwrap();
+    assert!(in_us.append("show-1", closing).await.unwrap().repeated);
+
+    let first = ListTimersRequest { stream: "show-1".into(), limit: 1, ..Default::default() };
+    let mut service = TimersClient::connect(eu.endpoint.clone()).await.unwrap();
+    assert_eq!(service.list(first).await.unwrap().into_inner().timers[0].id, "c");
 }
