@@ -2,7 +2,7 @@
 
 use anabranch_core::class::Change;
 use anabranch_core::event::ProducerTag;
-use anabranch_core::{Context, Incarnation, Origin, ProducerId, Seq, SessionToken};
+use anabranch_core::{Context, ProducerId, Seq, SessionToken};
 use anabranch_engine::gateway::carry::{Counts, HOPS_MAX};
 use anabranch_engine::gateway::forward::set_hops;
 use anabranch_proto::carried::{CarriedAppend, read_appended};
@@ -312,9 +312,8 @@ async fn the_home_writes_after_everything_that_the_region_held() {
         assert!(follower.state().covers(&token.context), "not before its cause");
     }
     let gossip = world.regions[EU].gossip[0].borrow().clone().unwrap();
-    let region_of = region("asia");
-    let incarnation = Incarnation(1);
-    let origin = Origin { region: region_of, incarnation, shard: SHARD };
+    let asia = world.regions[ASIA].shards[0].state();
+    let origin = asia.region(|region| region.origin().cloned()).unwrap();
     let context = Context::from_iter([(origin, Seq(7))]);
     let held = us.state().region(|region| region.position());
     let session_token = SessionToken { context }.encode();
