@@ -34,6 +34,11 @@ def promises(page: str) -> Iterator[str]:
             yield re.split(r" \{|\(", item)[0]
             yield from map(plain, re.findall(r'id="structfield\..*?<code>(.*?)</code>', page))
             yield from map(plain, re.findall(r'id="variant\.[^."]*".*?<h3 class="code-header">(.*?)</h3>', page))
+        elif item.startswith("pub trait"):
+            # Programs implement all required methods. One more with a body is no break.
+            provided = r"fn [^;{}]*\{ \.\.\. \} "
+            yield re.sub(provided, "", item)
+            yield from map(str.strip, re.findall(provided, item))
         else:
             # Programs may name all fields or variants, so one more is a break too.
             yield signature(item) if item.startswith("pub fn") else item

@@ -71,6 +71,8 @@ async fn ground(folder: &tempfile::TempDir) -> (Cluster, Local) {
         folder: folder.path().join("nodes"),
         port,
         has_kafka: false,
+        has_master_key: false,
+        has_login: false,
     };
     let cluster = Cluster::start(&plan).await.unwrap();
     let endpoints = cluster.endpoints();
