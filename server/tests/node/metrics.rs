@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use anabranch_client::access::{Change, Holder, Limit, Rule, Setting};
+use anabranch_client::wire::{ReportRequest, WorkerKind};
 use anabranch_client::{Expect, Login, Outcome};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
@@ -190,6 +191,19 @@ async fn each_metric_moves_when_its_thing_happens() {
     for name in ["group_lag_bytes{group=jobs}", "group_lag_seconds{group=jobs}"] {
         becomes(leading, name, |lag| lag > 0.0).await;
     }
+    let report = ReportRequest {
+        kind: WorkerKind::Projection.into(),
+        name: "rooms".into(),
+        lag_ms: 2_000,
+        parked: 3,
+        problem: Some(bad.event.problem("it is bad")),
+        ..Default::default()
+    };
+    client_of(following).reporter().report(report).await;
+    let blocked = format!("worker_blocked{{kind=projection,worker=rooms,event={}}}", bad.event.dot);
+    becomes(leading, &blocked, |is| is == 1.0).await;
+    becomes(leading, "projection_lag_seconds{worker=rooms}", |lag| lag >= 2.0).await;
+    becomes(leading, "projection_parked_events{worker=rooms}", |events| events == 3.0).await;
 
     let follower = Scrape::of(following).await;
     assert_eq!(follower.value("leader"), Some(0.0));
