@@ -4,7 +4,7 @@ Pages: the README, and all that its links lead to, each at its path in the repos
 page that shows it. A linked directory becomes its README.md, or else a list of its files.
 
 Navigation: the table under "Documentation" in the README, with a section for each row. A README.md in docs/ brings
-the pages beside it to which it links.
+the pages beside it to which it links. A page that is linked only in the text around that table has no entry.
 
 Tabs: a block of Python, then perhaps its output as `text`, then a <details> with blocks of other languages. Each
 language becomes a tab, and the output follows the tabs. In the <details>, "In Rust, ..." may stand for a block.
@@ -123,6 +123,7 @@ def navigation() -> list[Entry]:
             entries.append({title: [str(each) for each in (page, *beside)] if beside else str(in_site(page))})
             missing -= {page, *beside}
         sections.append({section[0].upper() + section[1:]: entries})
+    missing -= {resolve(HOME, link) for link in re.findall(r"\]\((docs/[^)#]+)", re.sub(r"(?m)^\|.*", "", table))}
     if missing:
         advice = "is not in the navigation: link it in the README's table, or in the README.md beside it"
         sys.exit("\n".join(f"{page} {advice}" for page in sorted(missing)))
