@@ -33,6 +33,13 @@ code() {
     awk -v fence='```'"$1" '/^```/ { inside = $0 == fence; next } inside' "$2"
 }
 
+# Prints the code of a client's page in the reference. Fails if the client's README has a line of code that the page lacks.
+tour() {
+    local page=$ANABRANCH_CHECKOUT/docs/reference/$2-client.md
+    code "$1" "$page"
+    ! code "$1" "$work/client/$2/README.md" | grep -vxFf "$page" >&2
+}
+
 # Runs both tables of cases at the same time, each with its own nodes.
 run_cases() {
     local python=$1 language=$2 port=$3 failed=0
@@ -53,7 +60,7 @@ check_python() {
     PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
         '../client/python[eventsourcing,typed]' eventsourcing==9.5.6 \
         fastapi==0.170.10 uvicorn==0.58.0 'psycopg[binary]==3.3.11' psycopg-pool==3.3.4 standardwebhooks==1.4.2
-    code python ../client/python/README.md >readme.py
+    tour python python >readme.py
     code python "$guides/web-applications.md" >web_shop.py
     code python "$guides/webhooks.md" >billing.py
     # Compiled modules make the many starts of the projection cheap.
@@ -72,7 +79,7 @@ check_typescript() {
     CFLAGS=-O0 CXXFLAGS=-O0 npm install --no-fund --no-audit ../client/typescript \
         express@5.3.0 pg@8.23.1 zod@4.7.0 better-sqlite3@12.6.2 @types/better-sqlite3@9.6.0
     code js "$guides/web-applications.md" >web_shop.mjs
-    code ts ../client/typescript/README.md >readme.mts
+    tour ts typescript >readme.mts
     cp ../jepsen/clients/cases/{*.mts,applications.mjs,typed.mjs} .
     "${tsc[@]}" ./*.mts
     run_cases python3 typescript 21120

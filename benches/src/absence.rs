@@ -1,4 +1,4 @@
-//! Measures what a missing region costs the other regions. The tables are those of docs/recover/disaster-recovery.md.
+//! Measures what a missing region costs the other regions. The tables are those of benches/disasters.md.
 
 use std::ops::Range;
 use std::path::PathBuf;

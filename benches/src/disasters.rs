@@ -1,4 +1,4 @@
-//! Kills nodes and regions, and measures what their clients notice. The table is that of docs/recover/disaster-recovery.md.
+//! Kills nodes and regions, and measures what their clients notice. The table is that of benches/disasters.md.
 //!
 //! A writer in `eu` appends all the time, and has `us` to fall back on. A subscriber in `us` reads these events in
 //! global order. The operator has no time to think: a command is typed at once, and again until it succeeds.
