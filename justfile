@@ -99,10 +99,12 @@ bench:
     cargo bench -p anabranch-bench
     cargo run --release -p anabranch-bench -- suite --out benches/suite.md
 
-# Compares other stores with Anabranch, by turns, in benches/compare.md. Takes about 25 minutes.
+# Compares other stores with Anabranch, by turns, in benches/compare.md and benches/kafka.md. Takes about 30 minutes.
 compare:
     benches/peers.sh
     cargo run --release -p anabranch-bench -- compare --out benches/compare.md
+    cargo build --release -p anabranch-cli
+    benches/kafka/compare.py --out benches/kafka.md
 
 # Installs the Python and TypeScript packages, and tests them against nodes of their own.
 clients: checked examples
