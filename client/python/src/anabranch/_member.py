@@ -1,4 +1,7 @@
-"""A member of a consumer group. One thread fetches events, and workers handle and settle them."""
+"""A member of a consumer group. One thread fetches events, and workers handle and settle them.
+
+One call settles all events whose handlers have ended during the call before.
+"""
 import math
 import secrets
 import threading
@@ -12,7 +15,7 @@ from queue import SimpleQueue
 from typing import Any
 
 from ._calls import Calls, Method
-from ._errors import GroupRefused, Park, Refused, RetryAfter, Unavailable
+from ._errors import GroupRefused, Park, RetryAfter, Unavailable
 from ._handler import Finisher, NotRun
 from ._nodes import Node
 from ._waits import finish
@@ -36,6 +39,8 @@ class Member:
         self._freed = threading.Condition()
         # The credits bound this queue. None ends a worker.
         self._waiting: SimpleQueue[Delivery | None] = SimpleQueue()
+        # Settlements that wait for the call in progress. It is None while there is no such call.
+        self._unsent: list[Settlement] | None = None
         self._errors: list[BaseException] = []
 
     def run(self, handler: Callable[[Delivery], object]) -> None:
@@ -100,15 +105,38 @@ class Member:
             while delivery := self._waiting.get():
                 try:
                     settlement = _handle(lambda each: finisher.finish(handler(each)), delivery)
-                    request = SettleRequest(group=self._group, settlements=[settlement])
-                    # This has no effect if a time-out or an append with `done` has ended the attempt.
-                    self._repeat(lambda node: node.groups.Settle, request, self._is_ending)
-                except (NotRun, Refused) as error:
+                except BaseException as error:
                     self._errors.append(error)
-                finally:
-                    with self._freed:
-                        self._held.discard(delivery.receipt)
-                        self._freed.notify()
+                    self._free([delivery.receipt])
+                    if not isinstance(error, NotRun):
+                        raise
+                else:
+                    self._settle(settlement)
+
+    def _settle(self, settlement: Settlement) -> None:
+        """Leaves a settlement to the worker that is sending, or else becomes that worker."""
+        with self._freed:
+            if self._unsent is not None:
+                self._unsent.append(settlement)
+                return
+            self._unsent = []
+        batch = [settlement]
+        while batch:
+            try:
+                # This has no effect if a time-out or an append with `done` has ended the attempt.
+                request = SettleRequest(group=self._group, settlements=batch)
+                self._repeat(lambda node: node.groups.Settle, request, self._is_ending)
+            except Exception as error:
+                self._errors.append(error)
+            with self._freed:
+                self._free([each.receipt for each in batch])
+                batch = self._unsent or []
+                self._unsent = [] if batch else None
+
+    def _free(self, receipts: list[bytes]) -> None:
+        with self._freed:
+            self._held.difference_update(receipts)
+            self._freed.notify()
 
     def _fetch(self) -> Sequence[Delivery]:
         try:
