@@ -9,11 +9,13 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from ._client import Client
 from ._errors import Refused, WriteLost
+from ._process import PerProcess
+from ._projection_commits import Commits
 from ._projection_database import Database, Interrupted, Limits
 from ._projection_rows import CURSORS, Place, Rows, encoded
 from ._projection_status import Monitor, ProjectionProblem
@@ -41,6 +43,7 @@ class Tables:
     reset: Callable[[Any], object]
     replaces: str | None
     switch: Callable[[Any], object] | None
+    commits: PerProcess[Commits] = field(default_factory=lambda: PerProcess(Commits))
 
 
 class Failed(Exception):
@@ -148,6 +151,7 @@ class Copy(ABC):
                 work()
         if is_moved:
             self._place, self._saved_at = place, time.monotonic()
+            self._tables.commits.get().add()
         return is_moved
 
     def _switch(self) -> bool:

@@ -79,6 +79,8 @@ class _Waiter:
         self._token = token
         self._deadline = deadline
         self._pause = 0.002
+        self._commits = tables.commits.get()
+        self._commits_seen = self._commits.count
         self.outcome: Future[bool] = Future()
         self.obstacle: Exception | str | None = None  # reason why the last look could not compare the cursor
 
@@ -102,9 +104,10 @@ class _Waiter:
                     return False
 
     def _sleep(self) -> bool:
-        """Returns false if no time is left."""
+        """Waits for a commit in this process, or until another one may have made one. Returns false if no time is left."""
         left = self._deadline - time.monotonic()
-        time.sleep(max(min(self._pause, left), 0))
+        self._commits.wait(self._commits_seen, min(self._pause, left))
+        self._commits_seen = self._commits.count
         self._pause = min(self._pause * 2, _PAUSE_MAX)
         return left > 0
 
