@@ -25,6 +25,19 @@ def check_large_tokens() -> None:
     assert set(b"".join(combined + tokens)) >= set(range(12))
 
 
+def check_tokens_of_appends() -> None:
+    """The token of an append replaces another only if it has a later event of the origin, and no older session."""
+    session = Session(b"start")
+    (old,) = session.parts()
+    for token, origin, seq in [(b"eu 1", "eu", 1), (b"eu 3", "eu", 3), (b"eu 2", "eu", 2), (b"us 9", "us", 9)]:
+        session.add_append(token, old, origin, seq)
+    (new,) = session.parts()
+    assert set(new) == {b"eu 3", b"us 9"}
+    session.add_append(b"eu 4, us 9", new, "eu", 4)
+    session.add_append(b"eu 5", old, "eu", 5)
+    assert set(*session.parts()) == {b"eu 4, us 9", b"eu 5"}
+
+
 async def visit(client: Client | AsyncClient, cookies: Cookies, route: Route) -> Cookies:
     """Sends a request through the middleware, and returns the browser's cookies after the answer."""
     jar = dict(cookies)
@@ -103,6 +116,7 @@ def check_plain_clients(store: DevStore, other: DevStore) -> None:
 
 
 check_large_tokens()
+check_tokens_of_appends()
 with DevStore(login=True) as first, DevStore() as second:
     asyncio.run(check_foreign_cookies(first, second))
     check_plain_clients(first, second)

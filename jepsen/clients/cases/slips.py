@@ -1,17 +1,23 @@
 """Slips, forks and unusual handlers with the Python client: `slips.py ENDPOINT`. None may go wrong silently."""
 import asyncio
 import copy
+import dataclasses
 import multiprocessing
 import pickle
 import socket
+import sqlite3
 import sys
 import threading
 import unittest
+import weakref
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest import mock
+from uuid import uuid4
 
-from anabranch import AsyncClient, Client, Delivery, Invalid, NewEvent, event
+from anabranch import AsyncClient, Client, Delivery, Event, Invalid, NewEvent, Projection, event
+from anabranch._projection_commits import Commits
 
 endpoints = [sys.argv.pop()]
 client: Any = Client(endpoints, timeout=60, attempt_timeout=30)
@@ -98,6 +104,67 @@ class Slips(unittest.TestCase):
         counting.update("counted-1", lambda _: [event("counted-1", "Made", {})])
         counting.delete("counted-1")
         self.assertEqual(counting.appends, 2)
+
+    def test_an_event_that_was_read_is_like_one_that_was_made(self) -> None:
+        id = uuid4()
+        client.append([event("alike-1", "Made", 7, id=id, tags=["ada"])])
+
+        def unused() -> Any:
+            return next(client.read("alike-1"))
+
+        made = Event(*(getattr(unused(), each.name) for each in dataclasses.fields(Event)))
+        self.assertEqual((made.id, made.region, made.tags, made.json(), made.standing), (id, "us", ["ada"], 7, None))
+        views: list[Callable[[Any], object]] = [
+            lambda each: each, type, repr, copy.copy, copy.deepcopy, dataclasses.asdict, dataclasses.replace,
+            lambda each: list(vars(each).items()),
+            lambda each: weakref.ref(each)() is each,
+            *(lambda each, how=how: vars(pickle.loads(pickle.dumps(each, how))) for how in (0, 2, 5)),
+        ]
+        for view in views:
+            self.assertEqual(view(unused()), view(made))
+        match unused():
+            case Event("alike-1", "Made", b"7", _, found, "us"):
+                self.assertEqual(found, id)
+            case other:
+                self.fail(other)
+        one = unused()
+        self.assertIs(one.metadata, one.metadata)
+        self.assertRaises(dataclasses.FrozenInstanceError, setattr, unused(), "id", id)
+        self.assertEqual((Event.dot, hasattr(Event, "id")), (None, False))
+
+    def test_concurrent_appends_and_operations_are_stored_once_and_stay_in_the_session(self) -> None:
+        client.define({"category": "crowd", "version": 1, "fields": {"n": "pn-counter"}})
+        own = client.with_session()
+        with ThreadPoolExecutor(32) as threads:
+            list(threads.map(lambda nth: own.append([event("queue-1", "Came", nth)]), range(200)))
+            list(threads.map(lambda _: own.operate("crowd-1", [{"field": "n", "do": "increment", "by": 1}]), range(200)))
+        self.assertEqual(own.aggregate("crowd-1").value, {"n": 200})
+        self.assertEqual(sorted(each.json() for each in own.read("queue-1")), list(range(200)))
+        child = multiprocessing.get_context("fork").Process(target=own.append, args=[[event("queue-1", "Came", 0)]])
+        child.start()
+        child.join()
+        self.assertEqual(child.exitcode, 0)
+
+    def test_a_commit_of_a_projection_ends_the_pause_of_wait(self) -> None:
+        projection = Projection(
+            client, "woken", category="woken", connect=lambda: sqlite3.connect("woken.db"), reset=id, apply=lambda *_: None
+        )
+        client.append([event("woken-1", "Made", {})])
+        stop = threading.Event()
+        running = threading.Thread(target=projection.run, args=[stop])
+        wait = Commits.wait
+
+        def without_timer(commits: Commits, seen: int, _: float) -> None:
+            if not running.ident:
+                running.start()
+            wait(commits, seen, 600)
+
+        with mock.patch.object(Commits, "wait", without_timer):
+            try:
+                projection.wait(client.session_token(), 60)
+            finally:
+                stop.set()
+        running.join()
 
     def test_slips_are_errors(self) -> None:
         one = [event("slip-1", "Made", {})]

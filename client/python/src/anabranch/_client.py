@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeVar, overload
-from uuid import UUID
 
 import grpc
 
@@ -16,14 +15,15 @@ from . import _cursors, _json, _regions
 from ._attempts import Attempts, refusal_of
 from ._calls import Calls, Method
 from ._classes import Classes
-from ._conflicts import STANDINGS, Conflicts
-from ._dots import dot_of
+from ._conflicts import Conflicts
 from ._errors import Refused, RegionsShort, Unknown
 from ._health import Health
 from ._member import HELD_MAX, Member
 from ._nodes import Node, Nodes
+from ._operations import Operations, Support, fit_one_call
 from ._process import PerProcess
 from ._query import TAG_PREFIX, Condition, EventQuery, texts, wire_condition, wire_query
+from ._recorded import event_of
 from ._session import Session
 from ._states import StateCache
 from ._types import (
@@ -71,6 +71,7 @@ class Client:
         # Each producer has one append in progress at most, so its sequences arrive in order.
         # If two processes had the same producer, the appends of one would count as retries of the other.
         self._idle_producers: PerProcess[list[events_pb2.Producer]] = PerProcess(list)
+        self._one_call = Support()
 
     def close(self) -> None:
         """Closes the connections, which the clients from `with_session` and `in_region` share."""
@@ -170,7 +171,8 @@ class Client:
             request.expectations.append(wire_condition(condition))
         own = self._calls.regions.own
         stays = (_is_checked_here(request) and not expect_elsewhere) or (first_sent_ago > 0 and not retry_elsewhere)
-        key = RetryKey(request, time.monotonic() - first_sent_ago, own.endpoints, expect_elsewhere)
+        operations = events if isinstance(events, Operations) else None
+        key = RetryKey(request, time.monotonic() - first_sent_ago, own.endpoints, expect_elsewhere, operations)
         timeout = self._calls.timeout if timeout is None else timeout
         attempts = self._attempts(key, own if stays else None, timeout)
         attempts.move_in_doubt = retry_elsewhere
@@ -380,7 +382,7 @@ class Client:
                 health.refresh(attempts.node)
             if frame.cursor:
                 request.cursor = frame.cursor
-            events = [_event(each) for each in frame.batch.events]
+            events = list(map(event_of, frame.batch.events))
             # A selection cannot describe a query.
             cursor = request.cursor if request.HasField("query") else _cursors.remember(request.cursor, selection)
             yield Batch(
@@ -445,7 +447,7 @@ class Client:
         if type(at_once) is not int or not 1 <= at_once <= HELD_MAX:
             raise ValueError(f"at_once must be a whole number from 1 to {HELD_MAX}, not {at_once!r}")
         member = Member(group, self._calls, stop, at_once=at_once, upcast=upcast)
-        member.run(lambda wire: handler(Delivery(_event(wire.event), wire.attempt, group, wire.receipt)))
+        member.run(lambda wire: handler(Delivery(event_of(wire.event), wire.attempt, group, wire.receipt)))
 
     @blocking
     async def define(self, definition: Mapping[str, Any], *, force: bool = False) -> None:
@@ -463,8 +465,7 @@ class Client:
         With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes,
         and indexes refer to its lists.
         """
-        texts = [_json.dumps(each, allow_nan=True) for each in operations]
-        request = aggregates_pb2.PrepareRequest(stream=stream, operations=texts, observed=observed)
+        request = aggregates_pb2.PrepareRequest(stream=stream, operations=_texts_of(operations), observed=observed)
         answer, _ = await self._calls.ask(lambda node: node.aggregates.Prepare, request)
         return NewEvent(stream, answer.event.type, answer.event.payload, dict(answer.event.metadata))
 
@@ -473,7 +474,15 @@ class Client:
         self, /, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"", **options: Any
     ) -> Appended:
         """Prepares operations and appends their event. `options` are those of `append`."""
+        operations = list(operations)
+        # A subclass or a mock that replaces one of the two steps must see it.
+        is_plain = [getattr(each, "__func__", None) for each in (self.prepare, self.append)] == _STEPS_OF_OPERATE
+        fits = is_plain and observed == b"" and fit_one_call(operations, options)
+        if fits and self._one_call.is_known:
+            return await nested(self.append, Operations(stream, _texts_of(operations)), **options)
         prepared = await nested(self.prepare, stream, operations, observed=observed)
+        if fits:
+            await self._one_call.ask(self._calls.regions.present.current)
         return await nested(self.append, [prepared], **options)
 
     @blocking
@@ -638,7 +647,7 @@ class Client:
         # Revisions and regional positions differ between regions. Cursors and global positions do not.
         attempts = self._calls.attempts(only=self._calls.regions.own if request.HasField("revision") else None)
         for frame in self._calls.stream(_reading(request, attempts, payloads_required), request, attempts):
-            events = [_event(each) for each in frame.batch.events]
+            events = list(map(event_of, frame.batch.events))
             yield from events
             if frame.cursor and request.with_cursor and ends is not None:
                 ends.append(frame.cursor)
@@ -670,7 +679,11 @@ class Client:
             if attempts.in_doubt or request.first_sent_ms_ago:
                 request.first_sent_ms_ago = _ms(time.monotonic() - key._first_sent) + 1
             try:
-                answer = await attempts.send(lambda node: node.events.Append, request, limit)
+                if key._operations:
+                    operate = key._operations.request(request)
+                    answer = await attempts.send(lambda node: node.aggregates.Operate, operate, limit)
+                else:
+                    answer = await attempts.send(lambda node: node.events.Append, request, limit)
                 return self._appended(answer, tokens, attempts)
             except grpc.RpcError as error:
                 short = refusal_of(error).regions_short
@@ -681,10 +694,23 @@ class Client:
 
     def _appended(self, answer: events_pb2.AppendResponse, tokens: list[bytes], attempts: Attempts) -> Appended:
         attempts.answered()
-        self._calls.session.add(answer.session_token, tokens)
         revisions = {each.stream: each.last_revision for each in answer.revisions}
+        first = answer.first
+        # The token covers more than one origin after a retry, a condition, or a rule, which each shard writes.
+        has_condition = attempts.key and attempts.key._request.expectations
+        if answer.repeated or has_condition or not first.seq or any(stream.startswith("$") for stream in revisions):
+            self._calls.session.add(answer.session_token, tokens)
+        else:
+            self._calls.session.add_append(answer.session_token, tokens, first.origin.SerializeToString(), first.seq)
         region = attempts.region.name
         return Appended(revisions, answer.position, answer.regions, answer.repeated, region, tuple(answer.inserted))
+
+
+_STEPS_OF_OPERATE = [Client.prepare, Client.append]
+
+
+def _texts_of(operations: Iterable[Mapping[str, Any]]) -> list[str]:
+    return [_json.dumps(each, allow_nan=True) for each in operations]
 
 
 def _reading(request: events_pb2.ReadRequest, attempts: Attempts, payloads_required: bool | None) -> Method:
@@ -750,16 +776,6 @@ def _new_event(new: NewEvent) -> events_pb2.NewEvent:
     for tag in getattr(new, "tags", ()):
         wire.metadata[TAG_PREFIX + tag] = ""
     return wire
-
-
-def _event(wire: events_pb2.RecordedEvent) -> Event:
-    position = wire.global_position if wire.HasField("global_position") else wire.position
-    dot = dot_of(wire.dot.origin, wire.dot.seq)
-    standing = STANDINGS.get(wire.concurrency.standing) if wire.HasField("concurrency") else None
-    return Event(
-        wire.stream, wire.type, wire.payload, dict(wire.metadata), UUID(bytes=wire.id),
-        dot.region, wire.unix_ms, wire.revision, position, dot, standing,
-    )
 
 
 def _aggregate(wire: aggregates_pb2.Aggregate, token: bytes) -> Aggregate:

@@ -12,6 +12,8 @@ from uuid import UUID
 from . import _decoding, _event_types, _json, _round_trip
 from ._dots import Dot, LostEvents
 from ._errors import Withheld
+from ._lazy import Lazy
+from ._operations import Operations
 from ._query import TAG_PREFIX, texts
 from .v1 import events_pb2
 
@@ -104,7 +106,7 @@ class Placeholder:
 
 
 @dataclass(frozen=True)
-class Event:
+class Event(Lazy):
     """Event that was read."""
 
     stream: str
@@ -222,6 +224,7 @@ class RetryKey:
     _first_sent: float
     _endpoints: tuple[str, ...]
     _expect_elsewhere: bool = False
+    _operations: Operations | None = None  # stands for the events of the request
 
 
 @dataclass(frozen=True)
