@@ -2,11 +2,15 @@
 //
 // Each row prints one line of JSON. Its two sides take turns in short rounds, and each reports its median.
 import { randomBytes } from "node:crypto";
+// @ts-expect-error: run.py installs this package beside its copy of the file.
 import { Client, event, StateCache } from "anabranch";
+// @ts-expect-error: run.py installs this one too.
 import Redis from "ioredis";
 
 const ROUNDS = 9;
 const ROUND_MS = 150;
+/** Time before a rate is measured, because the client was idle during the round of the other side. */
+const LEAD_IN_MS = 30;
 const AT_ONCE = 64;
 const REPLAYED = 20_000;
 const CONSUMED = 2000;
@@ -40,12 +44,16 @@ const time = (call) => async () => {
 
 /** Returns a round that gives the units per second. A call does `units` of them. */
 const rate = (call, { callers = 1, units = 1 } = {}) => async () => {
-  const start = performance.now();
-  let calls = 0;
-  await Promise.all(range(callers).map(async (nth) => {
-    for (; performance.now() < start + ROUND_MS; calls += 1) await call(nth);
-  }));
-  return (1000 * calls * units) / (performance.now() - start);
+  const repeat = async (ms) => {
+    const start = performance.now();
+    let calls = 0;
+    await Promise.all(range(callers).map(async (nth) => {
+      for (; performance.now() < start + ms; calls += 1) await call(nth);
+    }));
+    return (1000 * calls * units) / (performance.now() - start);
+  };
+  await repeat(LEAD_IN_MS);
+  return repeat(ROUND_MS);
 };
 
 /** Writes the same events to a stream of each store. */
@@ -86,7 +94,7 @@ async function consume() {
 const rows = {
   operation: () => ["ms", time(operate), time(append)],
   async "operation-and-read"() {
-    await operate("resting");
+    await client.operate(`${counted}-resting`, INCREMENT);
     const ours = () => operate().then(() => client.aggregate(`${counted}-0`));
     const baseline = async () => {
       await append();
@@ -122,7 +130,8 @@ const rows = {
 
 await client.define({ category: counted, version: 1, fields: { total: "pn-counter" } });
 for (const [row, prepare] of Object.entries(rows).filter(([name]) => name.includes(word))) {
-  const [unit, ...sides] = await prepare();
+  const [unit, ...sides] = /** @type {[string, ...(() => Promise<number>)[]]} */ (await prepare());
+  /** @type {number[][]} */
   const results = [[], []];
   for (const _ of range(ROUNDS + 2)) {
     for (const [nth, round] of sides.entries()) results[nth].push(await round());
