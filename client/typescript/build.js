@@ -12,7 +12,7 @@ const services = [
   "aggregates", "cluster", "groups", "classes", "conflicts", "residency", "retention", "timers", "transactions", "workers",
 ];
 const files = services.map((name) => `anabranch/v1/${name}.proto`);
-// These options must match those in src/nodes.ts.
+// These options must match those in src/rpc.ts.
 run(
   "proto-loader-gen-types --longs=Number --enums=String --defaults --oneofs --importFileExtension=.js " +
     `--grpcLib=@grpc/grpc-js -I ../../proto src -O src/generated ${files.join(" ")} details.proto`,
@@ -23,5 +23,14 @@ const { default: protobuf } = await import("protobufjs");
 const schema = new protobuf.Root();
 schema.resolvePath = (_, file) => (file === "details.proto" ? `src/${file}` : `../../proto/${file}`);
 schema.loadSync([...files, "details.proto"]);
+
+// Recorded events stay bytes, which src/recorded.ts decodes when they are used.
+schema.lookupType("anabranch.v1.ReadResponse.Batch").fields.events.type = "bytes";
+schema.lookupType("anabranch.v1.Delivery").fields.event.type = "bytes";
+writeFileSync(
+  "src/generated/anabranch/v1/RecordedEvent.ts",
+  "export type RecordedEvent = Uint8Array;\nexport type RecordedEvent__Output = Buffer;\n",
+);
+
 writeFileSync("src/generated/schema.ts", `export const schema: object = ${JSON.stringify(schema)};\n`);
 run("tsc");

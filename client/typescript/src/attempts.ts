@@ -12,9 +12,12 @@ import {
   ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, TimerRefused, Unavailable,
   Unknown, Withheld, WriteLost,
 } from "./errors.js";
+import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
 import { mayWaitForAnotherRegion } from "./health.js";
-import { type Method, type Nodes, refusalOf, unary } from "./nodes.js";
+import type { Nodes } from "./nodes.js";
+import { toOperate } from "./operations.js";
 import type { Regions } from "./regions.js";
+import { type Method, type OnStart, refusalOf, unary } from "./rpc.js";
 import type { RetryKey } from "./types.js";
 
 /** Codes that mean a refusal even without details. A proxy can send the others after the node has written. */
@@ -136,12 +139,15 @@ export class Attempts {
 
   /** Makes one attempt of a call that has one answer. */
   send<R, A>(method: Method<R, A>, request: R, limitMs: number, metadata?: Metadata): Promise<A> {
-    this.limitMs = limitMs;
-    let call: { cancel(): void } | undefined;
-    const answer = unary(this.node, method, request, limitMs, this.metadata(metadata), (started) => (call = started));
-    // A write without an answer gains nothing from an early end, unless it may move or should fail fast.
-    const { moveInDoubt, failFast, writes } = this.policy;
-    return this.watching(answer, moveInDoubt || failFast || !writes ? call : undefined);
+    return this.attempt(limitMs, (onStart) => unary(this.node, method, request, limitMs, this.metadata(metadata), onStart));
+  }
+
+  /** Makes one attempt of an append, or of its operations. */
+  append(key: RetryKey, limitMs: number): Promise<AppendResponse__Output> {
+    const { events, operations } = this.region.appenders.get(this.node)!;
+    return this.attempt(limitMs, (onStart) => key.operations
+      ? operations.send(toOperate(key), limitMs, this.metadata(), onStart)
+      : events.send(key.request, limitMs, this.metadata(), onStart));
   }
 
   /** Returns the result of `work`. If the whole region is silent before, this moves the client and cancels `call`. */
@@ -209,6 +215,15 @@ export class Attempts {
     }
     const backoff = Math.min(5 * 2 ** Math.min(this.failures, 7), this.policy.pauseMsMax ?? Infinity);
     await this.wait(Math.max(backoff, overload?.retryAfterMs ?? 0), this.failure);
+  }
+
+  private attempt<A>(limitMs: number, start: (onStart: OnStart) => Promise<A>): Promise<A> {
+    this.limitMs = limitMs;
+    let call: { cancel(): void } | undefined;
+    const answer = start((started) => (call = started));
+    // A write without an answer gains nothing from an early end, unless it may move or should fail fast.
+    const { moveInDoubt, failFast, writes } = this.policy;
+    return this.watching(answer, moveInDoubt || failFast || !writes ? call : undefined);
   }
 
   private async hasRegionFailed(reason: string): Promise<boolean> {

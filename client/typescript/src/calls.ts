@@ -5,8 +5,8 @@ import { Attempts, type Policy } from "./attempts.js";
 import { toLost } from "./dots.js";
 import { Refused, Unavailable } from "./errors.js";
 import { isHealthy } from "./health.js";
-import { Events, type Method, refusalOf, Residency } from "./nodes.js";
 import type { Regions } from "./regions.js";
+import { Events, type Method, refusalOf, Residency } from "./rpc.js";
 import { Session } from "./session.js";
 import type { GivenUp, GiveUpOptions, LostEvents } from "./types.js";
 

@@ -168,6 +168,7 @@ const jsonValue = is("a JSON value", (value) =>
 /** Returns the JSON text. Refuses the values that `JSON.stringify` would turn into `{}` or `null`. */
 export function json(name: string, whole: unknown): string {
   return JSON.stringify(whole, function (this: Record<string, unknown>, key: string, value: unknown) {
+    if (typeof value === "string" || Number.isFinite(value) || Array.isArray(value)) return value;
     const place = key ? `"${key}" in ${name}` : name;
     // `value` is the result of `toJSON`.
     if (value === null && types.isDate(this[key])) throw new TypeError(`${place} is an invalid Date; pass a valid one, or null`);

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Calls } from "./calls.js";
 import * as check from "./checks.js";
-import { Classes as Service } from "./nodes.js";
+import { Classes as Service } from "./rpc.js";
 import type { HomedCategory, Scope } from "./types.js";
 
 const ASK_AGAIN_MS = 100;

@@ -5,18 +5,19 @@ import type { Attempts, Policy } from "./attempts.js";
 import { Calls } from "./calls.js";
 import * as check from "./checks.js";
 import { Classes } from "./classes.js";
-import { Conflicts, STANDINGS } from "./conflicts.js";
+import { Conflicts } from "./conflicts.js";
 import { toDot } from "./dots.js";
-import { Refused, RegionsShort, Unknown, Withheld } from "./errors.js";
+import { Refused, RegionsShort, Unknown } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
 import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
 import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
 import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
-import type { RecordedEvent__Output } from "./generated/anabranch/v1/RecordedEvent.js";
 import { Health } from "./health.js";
 import { Member } from "./member.js";
-import { Aggregates, Events, Groups, refusalOf, Residency, Retention, Timers, Transactions } from "./nodes.js";
+import { dependsOnState } from "./operations.js";
+import { TAG_PREFIX, toEvent } from "./recorded.js";
 import { connect } from "./regions.js";
+import { Aggregates, Events, Groups, refusalOf, Residency, Retention, Timers, Transactions } from "./rpc.js";
 import { Session } from "./session.js";
 import type { StateCache } from "./states.js";
 import type { Timer } from "./timers.js";
@@ -34,8 +35,6 @@ const selections = new WeakMap<Uint8Array, Buffer>();
 const SELECTION_BYTES = 4096;
 /** Longest time that a node waits for other regions to confirm an erasure. */
 const ERASURE_WITHIN_MS = 6000;
-/** A tag is a key of the metadata with this prefix. Its value is empty. */
-const TAG_PREFIX = "$tag:";
 
 /** Client of a region and its fallback regions. Calls may run at the same time. */
 export class Client {
@@ -52,10 +51,7 @@ export class Client {
 
   /** Closes the connections, which the clients from `withSession` and `inRegion` share. Open reads throw an error. */
   close(): void {
-    for (const region of this.calls.regions.all) {
-      for (const node of region.all) node.close();
-      for (const read of region.reads) read.cancel();
-    }
+    for (const region of this.calls.regions.all) region.close();
   }
 
   /** Returns a token for everything that this client has written and seen. It is valid in every region. */
@@ -86,36 +82,7 @@ export class Client {
   /** Writes all events or none. Throws `Refused`, `Unknown` or `RegionsShort`. */
   async append(events: NewEvent[], options: AppendOptions = {}): Promise<Appended> {
     check.events("events", events);
-    check.appendOptions("options", options);
-    const { expect = {}, done, regions = 1, regionsWithinMs = 5000, firstSentMsAgo = 0 } = options;
-    const tokens = await this.calls.tokens();
-    const producer = this.idleProducers.pop() ?? { id: randomBytes(16), epoch: 1, sequence: 0 };
-    producer.sequence += 1;
-    const request = {
-      events: events.map(toWire),
-      expectations: Object.entries(expect).map(toExpectation),
-      done: done && { group: done.group, receipts: [done.receipt] },
-      producer: { ...producer },
-      regions,
-      regionsDeadlineMs: regions > 1 ? Math.max(1, regionsWithinMs) : 0,
-      sessionToken: Buffer.concat(tokens),
-      firstSentMsAgo,
-      ownRightsOnly: options.ownRightsOnly,
-    };
-    // The copy keeps retries equal if the caller changes its query.
-    if (options.condition) request.expectations.push({ condition: structuredClone(options.condition) });
-    const { own } = this.calls.regions;
-    const { expectElsewhere, retryElsewhere, failFast } = options;
-    const stays = (isCheckedHere(request) && !expectElsewhere) || (firstSentMsAgo > 0 && !retryElsewhere);
-    const key = { request, firstSent: performance.now() - firstSentMsAgo, endpoints: own.endpoints, expectElsewhere };
-    const timeoutMs = options.timeoutMs ?? this.calls.timeoutMs;
-    const only = stays ? own : undefined;
-    const attempts = this.attempts(key, { only, timeoutMs, moveInDoubt: retryElsewhere, failFast });
-    try {
-      return await this.send(key, tokens, timeoutMs, attempts);
-    } finally {
-      this.idleProducers.push(producer);
-    }
+    return this.write(events, options);
   }
 
   /**
@@ -214,7 +181,9 @@ export class Client {
   /** Yields the existing events. */
   async *read(options: ReadOptions = {}): AsyncGenerator<Event, void> {
     check.readOptions("options", options);
-    for await (const { events } of this.batches(options)) yield* events;
+    for await (const { events } of this.batches(options)) {
+      for (const each of events) yield toEvent(each);
+    }
   }
 
   /**
@@ -228,7 +197,7 @@ export class Client {
     const events: Event[] = [];
     let cursor = options.cursor ?? new Uint8Array();
     for await (const batch of this.batches(options, options.backwards)) {
-      for (const each of batch.events) events.push(each);
+      for (const each of batch.events) events.push(toEvent(each));
       if (batch.cursor.length > 0) cursor = batch.cursor;
     }
     if (options.backwards && cursor.length === 0) {
@@ -319,8 +288,7 @@ export class Client {
    */
   async prepare(stream: string, operations: object[], observed?: Uint8Array): Promise<NewEvent> {
     if (observed != null) check.bytes("observed", observed);
-    const texts = operations.map((each) => check.json("an operation", each));
-    const { answer } = await this.calls.ask(Aggregates.Prepare, { stream, operations: texts, observed });
+    const { answer } = await this.calls.ask(Aggregates.Prepare, { stream, operations: toTexts(operations), observed });
     const { type, payload, metadata } = answer.event!;
     return { stream, type, payload, metadata };
   }
@@ -331,7 +299,15 @@ export class Client {
   ): Promise<Appended> {
     check.object("options", options);
     const { observed, ...rest } = options;
-    return this.append([await this.prepare(stream, operations, observed)], rest);
+    const { regions } = this.calls;
+    // With fallback regions, `prepare` finds a region that works, so that the write does not end in doubt in a failed one.
+    // A subclass that replaces one of the two steps must see it.
+    const fitsOneCall = regions.all.length === 1 && observed == null && !operations.some(dependsOnState) &&
+      this.prepare === Client.prototype.prepare && this.append === Client.prototype.append;
+    if (fitsOneCall && regions.own.format.allowsOperate) return this.write([], rest, { stream, operations: toTexts(operations) });
+    const prepared = await this.prepare(stream, operations, observed);
+    if (fitsOneCall) regions.own.format.refresh(regions.own.current);
+    return this.append([prepared], rest);
   }
 
   /** Returns the aggregate of a stream. With `final`, it includes only the final part of the global order. */
@@ -479,7 +455,7 @@ export class Client {
 
   private async *batches(
     options: CursorReadOptions, withCursor = false,
-  ): AsyncGenerator<Pick<Batch, "events" | "cursor">> {
+  ): AsyncGenerator<{ events: Buffer[]; cursor: Buffer }> {
     const selection = toRequest(options);
     if (options.backwards) selection.direction = "DIRECTION_BACKWARDS";
     let place: ReadRequest = options.cursor?.length ? { cursor: options.cursor } : { revision: options.fromRevision };
@@ -488,7 +464,7 @@ export class Client {
     const attempts = this.calls.attempts({ only: options.fromRevision == null ? undefined : this.calls.regions.own });
     const request = () => ({ ...selection, ...payloads(options, attempts), ...place, maxEvents, withCursor });
     for await (const frame of this.calls.stream(Events.Read, request, attempts)) {
-      const events = frame.batch?.events.map(toEvent) ?? [];
+      const events = frame.batch?.events ?? [];
       yield { events, cursor: frame.cursor };
       if (options.limit) {
         maxEvents -= events.length;
@@ -501,8 +477,9 @@ export class Client {
       } else if (last) {
         // A backward read continues by position.
         withCursor = false;
-        if (last.position === 0) return;
-        place = { position: last.position - 1 };
+        const { position } = toEvent(last);
+        if (position === 0) return;
+        place = { position: position - 1 };
         attempts.mayMove = options.order === "global";
       }
     }
@@ -518,9 +495,45 @@ export class Client {
     return Object.assign(Object.create(Client.prototype), this, { calls });
   }
 
-  private attempts(key: RetryKey, policy: Policy): Attempts {
+  private attempts(key: RetryKey, policy: Pick<Policy, "only" | "moveInDoubt" | "failFast" | "timeoutMs">): Attempts {
     const timeoutMs = policy.timeoutMs + (key.request.regionsDeadlineMs ?? 0);
-    return this.calls.attempts({ ...policy, timeoutMs, writes: true, key });
+    const { only, moveInDoubt, failFast } = policy;
+    return this.calls.attempts({ only, moveInDoubt, failFast, timeoutMs, writes: true, key });
+  }
+
+  /** Appends events, or else the event that a node makes of `operations`. */
+  private async write(events: NewEvent[], options: AppendOptions, operations?: RetryKey["operations"]): Promise<Appended> {
+    check.appendOptions("options", options);
+    const { expect = {}, done, regions = 1, regionsWithinMs = 5000, firstSentMsAgo = 0 } = options;
+    const tokens = await this.calls.tokens();
+    const producer = this.idleProducers.pop() ?? { id: randomBytes(16), epoch: 1, sequence: 0 };
+    producer.sequence += 1;
+    const request = {
+      events: events.map(toWire),
+      expectations: Object.entries(expect).map(toExpectation),
+      done: done && { group: done.group, receipts: [done.receipt] },
+      producer: { ...producer },
+      regions,
+      regionsDeadlineMs: regions > 1 ? Math.max(1, regionsWithinMs) : 0,
+      sessionToken: Buffer.concat(tokens),
+      firstSentMsAgo,
+      ownRightsOnly: options.ownRightsOnly,
+    };
+    // The copy keeps retries equal if the caller changes its query.
+    if (options.condition) request.expectations.push({ condition: structuredClone(options.condition) });
+    const { own } = this.calls.regions;
+    const { expectElsewhere, retryElsewhere, failFast } = options;
+    const stays = (isCheckedHere(request) && !expectElsewhere) || (firstSentMsAgo > 0 && !retryElsewhere);
+    const firstSent = performance.now() - firstSentMsAgo;
+    const key = { request, firstSent, endpoints: own.endpoints, expectElsewhere, operations };
+    const timeoutMs = options.timeoutMs ?? this.calls.timeoutMs;
+    const only = stays ? own : undefined;
+    const attempts = this.attempts(key, { only, timeoutMs, moveInDoubt: retryElsewhere, failFast });
+    try {
+      return await this.send(key, tokens, timeoutMs, attempts);
+    } finally {
+      this.idleProducers.push(producer);
+    }
   }
 
   private async send(key: RetryKey, tokens: Buffer[], timeoutMs: number, attempts: Attempts): Promise<Appended> {
@@ -531,7 +544,7 @@ export class Client {
         request.firstSentMsAgo = Math.min(Math.ceil(performance.now() - key.firstSent) + 1, 2 ** 53);
       }
       try {
-        return this.appended(await attempts.send(Events.Append, request, attemptMs), tokens, attempts);
+        return this.appended(await attempts.append(key, attemptMs), tokens, attempts);
       } catch (error) {
         const short = refusalOf(error).regionsShort;
         if (short?.appended) throw new RegionsShort(this.appended(short.appended, tokens, attempts));
@@ -543,11 +556,19 @@ export class Client {
 
   private appended(answer: AppendResponse__Output, tokens: Buffer[], attempts: Attempts): Appended {
     attempts.answered();
-    this.calls.session.add(answer.sessionToken, tokens);
+    // The token of a retry covers more than its origin, and so does that of a rule, which each shard writes.
+    if (answer.repeated || !answer.first?.origin || answer.revisions.some((each) => each.stream.startsWith("$"))) {
+      this.calls.session.add(answer.sessionToken, tokens);
+    } else {
+      const { region, incarnation, shard, seq } = toDot(answer.first.origin, answer.first.seq);
+      this.calls.session.addAppend(answer.sessionToken, tokens, `${region} ${incarnation} ${shard}`, seq);
+    }
     const revisions = Object.fromEntries(answer.revisions.map((each) => [each.stream, each.lastRevision]));
     const { position, regions, repeated } = answer;
-    const inserted = answer.inserted.length > 0 ? { inserted: answer.inserted } : {};
-    return { revisions, position, regions, repeated, ...regionOf(attempts), ...inserted };
+    const appended: Appended = { revisions, position, regions, repeated };
+    if (attempts.region.name) appended.region = attempts.region.name;
+    if (answer.inserted.length > 0) appended.inserted = answer.inserted;
+    return appended;
   }
 }
 
@@ -570,6 +591,10 @@ function isCheckedHere({ expectations = [] }: RetryKey["request"]): boolean {
 
 function toJson(value: unknown): Buffer {
   return Buffer.from(check.json("the value", value));
+}
+
+function toTexts(operations: object[]): string[] {
+  return operations.map((each) => check.json("an operation", each));
 }
 
 function toWire(event: NewEvent) {
@@ -598,29 +623,6 @@ function toRequest({ stream, category, query, types, order, upcast, withConflict
   const filter = { types };
   const named = order === "global" ? "ORDER_GLOBAL" : "ORDER_REGIONAL";
   return { stream, category, query: structuredClone(query), all, filter, upcast, withConflicts, order: named };
-}
-
-function toEvent(wire: RecordedEvent__Output): Event {
-  const { stream, type, payload, metadata, unixMs, revision } = wire;
-  const id = wire.id.toString("hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
-  const position = wire.globalPosition ?? wire.position;
-  const json = () => JSON.parse(payload.toString());
-  const dot = toDot(wire.dot!.origin!, wire.dot!.seq);
-  const read: Event = { stream, type, payload, metadata, id, region: dot.region, unixMs, revision, position, dot, json };
-  const tagKeys = Object.keys(metadata).filter((key) => key.startsWith(TAG_PREFIX) && !metadata[key]);
-  read.tags = tagKeys.map((key) => key.slice(TAG_PREFIX.length)).sort();
-  if (wire.concurrency) read.standing = STANDINGS[wire.concurrency.standing];
-  if ("$forgotten" in metadata) read.isForgotten = true;
-  if (type === "$withheld" && type in metadata) {
-    read.withheld = { type: json().type, regions: metadata.$withheld.split(",") };
-    read.json = () => {
-      const problem = `this region does not hold the payloads of ${stream}`;
-      const withheld = { stream, holders: metadata.$withheld.split(",") };
-      const invalid = { field: "residency", problem, limit: 0, actual: 0, withheld };
-      throw new Withheld(`${problem}; ask one of their holders: ${metadata.$withheld}`, { reason: "invalid", invalid });
-    };
-  }
-  return read;
 }
 
 function toAggregate(wire: Aggregate__Output, token: Buffer): ExactAggregate {

@@ -6,11 +6,11 @@ import { toDot } from "./dots.js";
 import type { EventRun__Output } from "./generated/anabranch/v1/EventRun.js";
 import type { ListConflictsRequest } from "./generated/anabranch/v1/ListConflictsRequest.js";
 import type { ListConflictsResponse__Output } from "./generated/anabranch/v1/ListConflictsResponse.js";
-import { Conflicts as Service } from "./nodes.js";
+import { Conflicts as Service } from "./rpc.js";
 import type { Dot, Selection, Standing } from "./types.js";
 
 export type Policy = "keep-all" | "last-writer-wins" | "first-writer-wins" | "region-priority" | "resolver";
-export const STANDINGS: Record<string, Standing | undefined> = {
+const STANDINGS: Record<string, Standing | undefined> = {
   CONFLICT_STANDING_KEPT: "kept",
   CONFLICT_STANDING_WON: "won",
   CONFLICT_STANDING_LOST: "lost",

@@ -1,7 +1,7 @@
 // The state of a region, as its leader sees it.
 import { type Client as Node, Metadata } from "@grpc/grpc-js";
 import type { StatusResponse__Output as Status } from "./generated/anabranch/v1/StatusResponse.js";
-import { Cluster, unary } from "./nodes.js";
+import { Cluster, unary } from "./rpc.js";
 import type { Batch } from "./types.js";
 
 /** Least time between two questions of a subscription, and the longest wait for an answer. */

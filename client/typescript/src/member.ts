@@ -1,12 +1,12 @@
 // A member of a consumer group. It fetches events while its handlers run.
 import { randomBytes } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
 import type { Calls, Request, WithToken } from "./calls.js";
 import { GroupRefused, Park, RetryAfter, Unavailable } from "./errors.js";
 import type { Delivery__Output as Delivery } from "./generated/anabranch/v1/Delivery.js";
 import type { Settlement } from "./generated/anabranch/v1/Settlement.js";
-import { Groups, type Method } from "./nodes.js";
+import { Groups, type Method } from "./rpc.js";
 import type { ConsumeOptions } from "./types.js";
 
 /** Pause between the calls of a busy member, and after a failed call. A new leader waits only 300 ms for members. */
@@ -25,6 +25,8 @@ export class Member {
   private readonly held = new Map<string, Promise<void>>();
   private readonly errors: unknown[] = [];
   private onFreed = () => {};
+  /** Events that are done. They are settled in one call, at the next turn of the event loop. */
+  private done?: { settlements: Settlement[]; settled: Promise<unknown> };
 
   constructor(private group: string, calls: Calls, private stop: AbortSignal, private options: ConsumeOptions) {
     // A fetch may wait for a second.
@@ -72,14 +74,30 @@ export class Member {
 
   private async work(handler: Handler, delivery: Delivery, key: string): Promise<void> {
     try {
-      const request = { group: this.group, settlements: [await handle(handler, delivery)] };
-      // This has no effect if a time-out or an append with `done` has ended the attempt.
-      await this.repeat(Groups.Settle, request, () => this.isEnding());
+      await this.settle(await handle(handler, delivery));
     } catch (error) {
       this.errors.push(error);
     }
     this.held.delete(key);
     this.onFreed();
+  }
+
+  /** Has no effect if a time-out or an append with `done` has ended the attempt. */
+  private settle(settlement: Settlement): Promise<unknown> {
+    const send = (settlements: Settlement[]) =>
+      this.repeat(Groups.Settle, { group: this.group, settlements }, () => this.isEnding());
+    // A node may refuse the whole call because of another outcome.
+    if (settlement.outcome !== "DONE") return send([settlement]);
+    if (!this.done) {
+      const settlements: Settlement[] = [];
+      const settled = nextTurn().then(() => {
+        this.done = undefined;
+        return send(settlements);
+      });
+      this.done = { settlements, settled };
+    }
+    this.done.settlements.push(settlement);
+    return this.done.settled;
   }
 
   private async fetch(): Promise<Delivery[]> {

@@ -1,45 +1,12 @@
 // Connections to the nodes of one region.
-import { Client as Node, credentials, Metadata, type ServiceError } from "@grpc/grpc-js";
-import { fromJSON, type MessageTypeDefinition, type MethodDefinition } from "@grpc/proto-loader";
-import type { Refusal } from "./errors.js";
-import type { AggregatesDefinition } from "./generated/anabranch/v1/Aggregates.js";
-import type { ClassesDefinition } from "./generated/anabranch/v1/Classes.js";
-import type { ClusterDefinition } from "./generated/anabranch/v1/Cluster.js";
-import type { ConflictsDefinition } from "./generated/anabranch/v1/Conflicts.js";
-import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
-import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
-import type { ResidencyDefinition } from "./generated/anabranch/v1/Residency.js";
-import type { RetentionDefinition } from "./generated/anabranch/v1/Retention.js";
-import type { TimersDefinition } from "./generated/anabranch/v1/Timers.js";
-import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
-import type { WorkersDefinition } from "./generated/anabranch/v1/Workers.js";
-import { schema } from "./generated/schema.js";
-import type { Status__Output as Status } from "./generated/Status.js";
+import { Client as Node, credentials, Metadata } from "@grpc/grpc-js";
+import { Appender } from "./appender.js";
+import { Format } from "./format.js";
+import type { AppendRequest } from "./generated/anabranch/v1/AppendRequest.js";
+import type { OperateRequest } from "./generated/anabranch/v1/OperateRequest.js";
+import { Aggregates, Events } from "./rpc.js";
 import type { ClientOptions, Login } from "./types.js";
 import { Watchdog } from "./watchdog.js";
-
-// Numbers are exact up to 2^53. Only stamps are larger, and the client does not show them.
-const proto = fromJSON(schema, {
-  longs: Number,
-  enums: String,
-  defaults: true,
-  oneofs: true,
-});
-export const Events = proto["anabranch.v1.Events"] as unknown as EventsDefinition;
-export const Aggregates = proto["anabranch.v1.Aggregates"] as unknown as AggregatesDefinition;
-export const Groups = proto["anabranch.v1.Groups"] as unknown as GroupsDefinition;
-export const Transactions = proto["anabranch.v1.Transactions"] as unknown as TransactionsDefinition;
-export const Timers = proto["anabranch.v1.Timers"] as unknown as TimersDefinition;
-export const Cluster = proto["anabranch.v1.Cluster"] as unknown as ClusterDefinition;
-export const Classes = proto["anabranch.v1.Classes"] as unknown as ClassesDefinition;
-export const Conflicts = proto["anabranch.v1.Conflicts"] as unknown as ConflictsDefinition;
-export const Residency = proto["anabranch.v1.Residency"] as unknown as ResidencyDefinition;
-export const Retention = proto["anabranch.v1.Retention"] as unknown as RetentionDefinition;
-export const Workers = proto["anabranch.v1.Workers"] as unknown as WorkersDefinition;
-export type Method<Request, Answer> = MethodDefinition<Request, never, unknown, Answer>;
-
-/** Nodes of release 0.3.0 have no `Invalid.withheld`, and put its facts into this text. */
-const WITHHELD_IN_0_3 = /^this region does not hold the payloads of (.*); ask one of their holders: (\S+)$/s;
 
 const OPTIONS = {
   "grpc.max_receive_message_length": 64 << 20,
@@ -47,6 +14,9 @@ const OPTIONS = {
   "grpc.keepalive_time_ms": 5000,
   "grpc.keepalive_timeout_ms": 5000,
   "grpc.max_reconnect_backoff_ms": 1000,
+  // With the default of 64 KiB, a node would wait for the client several times in each batch of a read.
+  "grpc-node.flow_control_window": 1 << 20,
+  "grpc.enable_channelz": 0,
 };
 
 function connect(endpoint: string, { tls, login }: ClientOptions): Node {
@@ -68,6 +38,11 @@ function ofCalls(login: Login) {
   });
 }
 
+export interface Appenders {
+  events: Appender<AppendRequest>;
+  operations: Appender<OperateRequest>;
+}
+
 /** Nodes of one region. Calls go to the same node until it fails. */
 export class Nodes {
   readonly endpoints: string;
@@ -75,6 +50,8 @@ export class Nodes {
   /** Open reads. Closing a connection does not end them. */
   readonly reads = new Set<{ cancel(): void }>();
   readonly watchdog: Watchdog;
+  readonly appenders: Map<Node, Appenders>;
+  readonly format = new Format();
   current: Node;
 
   constructor(readonly name: string, endpoints: string[], options: ClientOptions, patienceMs: number) {
@@ -83,34 +60,18 @@ export class Nodes {
     this.all = endpoints.map((endpoint) => connect(endpoint, options));
     this.current = this.all[0];
     this.watchdog = new Watchdog(this.all, patienceMs);
+    this.appenders = new Map(this.all.map((node) => [node, {
+      events: new Appender(node, Events.Append, options.login),
+      operations: new Appender(node, Aggregates.Operate, options.login),
+    }]));
   }
-}
 
-/** Makes one attempt of a call that has one answer. `onStart` gets the attempt, so that it can cancel it. */
-export function unary<R, A>(
-  node: Node, method: Method<R, A>, request: R, timeoutMs: number, metadata = new Metadata(),
-  onStart?: (call: { cancel(): void }) => void,
-): Promise<A> {
-  const options = { deadline: Date.now() + timeoutMs };
-  return new Promise((resolve, reject) => {
-    const done = (error: Error | null, answer?: A) => (error ? reject(error) : resolve(answer!));
-    const { path, requestSerialize, responseDeserialize } = method;
-    const call = node.makeUnaryRequest(path, requestSerialize, responseDeserialize, request, metadata, options, done);
-    onStart?.(call);
-  });
-}
-
-/** Returns the details of a failed call. They are empty if the server sent none. */
-export function refusalOf(error: unknown): Refusal {
-  const decode = <T>(name: string, bytes: Buffer) => (proto[name] as MessageTypeDefinition<{}, T>).deserialize(bytes);
-  const status = (error as ServiceError).metadata?.get("grpc-status-details-bin")[0];
-  const details = status ? decode<Status>("Status", status as Buffer).details : [];
-  const detail = details.find((each) => each.url.endsWith("/anabranch.v1.Refusal"));
-  const refusal = detail ? decode<Refusal>("anabranch.v1.Refusal", detail.value) : {};
-  const wrong = refusal.invalid;
-  if (wrong?.field === "residency" && !wrong.withheld) {
-    const facts = WITHHELD_IN_0_3.exec(wrong.problem);
-    wrong.withheld = facts && { stream: facts[1], holders: facts[2].split(",") };
+  close(): void {
+    for (const { events, operations } of this.appenders.values()) {
+      events.close();
+      operations.close();
+    }
+    for (const node of this.all) node.close();
+    for (const read of this.reads) read.cancel();
   }
-  return refusal;
 }

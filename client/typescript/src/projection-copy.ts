@@ -6,6 +6,7 @@ import type { Client } from "./client.js";
 import { type Connection, Database, Interrupted, Limits, type Steps } from "./database.js";
 import { Refused, WriteLost } from "./errors.js";
 import type { ProjectionProblem, TableOptions } from "./projection.js";
+import { announceCommit } from "./projection-commits.js";
 import { CURSORS, encoded, kindOf, type Place, Rows, successorOf } from "./projection-rows.js";
 import { type Monitor, pause } from "./projection-status.js";
 import type { Event } from "./types.js";
@@ -103,7 +104,10 @@ export abstract class Copy<C extends Connection> {
   /** Returns false, and changes nothing, if another copy or a rebuild has moved a cursor. */
   protected async commit(place: Place, work?: Steps): Promise<boolean> {
     const isMoved = await this.db.transaction(this.move(place, work));
-    if (isMoved) [this.place, this.savedAt] = [place, performance.now()];
+    if (isMoved) {
+      [this.place, this.savedAt] = [place, performance.now()];
+      announceCommit(this.rows.name);
+    }
     return isMoved;
   }
 

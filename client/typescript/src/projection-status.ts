@@ -3,9 +3,9 @@ import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { status as Code, type ServiceError } from "@grpc/grpc-js";
 import type { ReportRequest } from "./generated/anabranch/v1/ReportRequest.js";
-import { unary, Workers } from "./nodes.js";
 import type { ProjectionProblem, ProjectionStatus } from "./projection.js";
 import type { Regions } from "./regions.js";
+import { unary, Workers } from "./rpc.js";
 
 /** Time between two reports, and the longest wait for an answer. */
 const REPORT_EVERY_MS = 2000;

@@ -1,12 +1,12 @@
 // Waiting until a projection has the events of a session. It only reads, and keeps its time limit.
-import { setTimeout as sleep } from "node:timers/promises";
 import * as check from "./checks.js";
 import type { Client } from "./client.js";
 import { type Connection, Database, Interrupted, Limits, type Steps } from "./database.js";
 import { Behind, Invalid, Refused, Unavailable } from "./errors.js";
-import { Events } from "./nodes.js";
+import { onCommit } from "./projection-commits.js";
 import type { Tables } from "./projection-copy.js";
 import { decoded, FORGOTTEN, type Place, Rows, successorOf } from "./projection-rows.js";
+import { Events } from "./rpc.js";
 import type { Selection } from "./types.js";
 
 /** Function that tells if a cursor has all events of the client's session. */
@@ -17,6 +17,8 @@ const ASK_WITHIN_MS = 1000;
 /** Time that the first look gets, even if the caller's limit is shorter. */
 const FIRST_LOOK_WITHIN_MS = 500;
 const PAUSE_MS_MAX = 200;
+/** Longest pause that a commit ends. A projection that is far behind would otherwise get a look after each batch. */
+const WOKEN_PAUSE_MS_MAX = 32;
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
 /** Returns a client with its own session, whose calls soon stop trying. */
@@ -72,15 +74,31 @@ class Waiter<C extends Connection> {
 
   async poll(deadline: number): Promise<boolean> {
     for (let pauseMs = 2; ; pauseMs = Math.min(pauseMs * 2, PAUSE_MS_MAX)) {
+      let wake = () => {};
+      const woken = new Promise<void>((resolve) => (wake = resolve));
+      // A commit during the look counts too.
+      const endListening = onCommit(this.tables.rows.name, () => pauseMs <= WOKEN_PAUSE_MS_MAX && wake());
+      let timer;
       try {
-        if (await this.look()) return true;
-      } catch (error) {
-        if (!(error instanceof Interrupted || error instanceof Unavailable)) throw error;
-        this.obstacle = error instanceof Unavailable ? error : error.message;
+        if (await this.tryLook()) return true;
+        const leftMs = deadline - performance.now();
+        if (leftMs <= 0) return false;
+        timer = setTimeout(wake, Math.min(pauseMs, leftMs));
+        await woken;
+      } finally {
+        clearTimeout(timer);
+        endListening();
       }
-      const leftMs = deadline - performance.now();
-      if (leftMs <= 0) return false;
-      await sleep(Math.min(pauseMs, leftMs));
+    }
+  }
+
+  private async tryLook(): Promise<boolean> {
+    try {
+      return await this.look();
+    } catch (error) {
+      if (!(error instanceof Interrupted || error instanceof Unavailable)) throw error;
+      this.obstacle = error instanceof Unavailable ? error : error.message;
+      return false;
     }
   }
 

@@ -304,6 +304,8 @@ export interface RetryKey {
   readonly firstSent: number;
   readonly endpoints: string;
   readonly expectElsewhere?: boolean;
+  /** @internal Operations of which the node makes the event. The request then has no events. */
+  readonly operations?: { stream: string; operations: string[] };
 }
 
 /** State of a stream, computed from its events. */

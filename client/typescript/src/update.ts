@@ -5,7 +5,7 @@ import type { Calls } from "./calls.js";
 import * as check from "./checks.js";
 import type { Client } from "./client.js";
 import { Conflict } from "./errors.js";
-import { Retention } from "./nodes.js";
+import { Retention } from "./rpc.js";
 import { type Folded, StateCache } from "./states.js";
 import type { Appended, AppendOptions, Decide, Event, EventQuery, ReadOptions, UpdateOptions } from "./types.js";
 

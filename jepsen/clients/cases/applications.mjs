@@ -43,6 +43,60 @@ async function checkTypedEvents() {
   assert.throws(() => types.event("typed-1", "Other", {}), /one of Sold, Raw/);
 }
 
+async function checkPlainEvents() {
+  const [id, stream] = [crypto.randomUUID(), "plain-1"];
+  const sent = [{ ["__proto__"]: "é", empty: "" }, { ["__proto__"]: "Ã©" }, {}];
+  await client.append(sent.map((metadata, nth) => ({ stream, type: `Größe${nth}`, metadata, tags: ["b", "a"], id: nth ? undefined : id })));
+  const events = await read(stream);
+  const [{ unixMs, position, dot, json }] = events;
+  const metadata = { ...sent[0], "$tag:a": "", "$tag:b": "" };
+  const whole = { stream, type: "Größe0", payload: Buffer.alloc(0), metadata, id, unixMs, position, dot, json, tags: ["a", "b"] };
+  assert.deepEqual({ ...events[0] }, { ...whole, region: "eu", revision: 0 });
+  assert.equal(new Map(Object.entries(events[1].metadata)).get("__proto__"), "Ã©");
+  assert.deepEqual(events.map((each) => [each.position - position, each.dot.seq - dot.seq]), [[0, 0], [1, 1], [2, 2]]);
+  assert(/^[0-9a-f]{32}$/.test(dot.incarnation) && unixMs > 1e12);
+}
+
+async function checkBusyClient() {
+  const admin = new Client([us], { timeoutMs: 60_000 });
+  await admin.define({ category: "busy", version: 1, fields: { total: "pn-counter" } });
+  await Promise.all(range(0, 64).map(async (nth) => {
+    const stream = `crowd-${nth}`;
+    for (const revision of range(0, 10)) {
+      assert.deepEqual((await client.append(sold(stream))).revisions, { [stream]: revision });
+      const stale = client.append(sold(stream), { expect: { [stream]: "no_stream" } });
+      await assert.rejects(stale, { name: "Conflict", actual: { [stream]: revision } });
+    }
+    for (const _ of range(0, 3)) await admin.operate("busy-1", [{ field: "total", do: "increment", by: 1 }]);
+  }));
+  assert.deepEqual((await admin.aggregate("busy-1")).value, { total: 192 });
+  await assert.rejects(admin.operate("busy-1", [{ field: "other", do: "increment", by: 1 }]), { name: "Invalid" });
+  await assert.rejects(admin.operate("idle-1", [{ field: "total", do: "increment", by: 1 }]), { name: "NoDefinition" });
+  const other = admin.withSession(await client.sessionToken());
+  assert.equal((await all(other.read({ category: "crowd" }))).length, 640);
+
+  await other.createGroup("crowd", { category: "crowd", timeoutMs: 600_000 });
+  const stop = new AbortController();
+  const handled = new Set();
+  await other.consume("crowd", ({ event: { id }, attempt }) => {
+    if (handled.size % 100 === 50 && attempt === 1) throw new RetryAfter(0);
+    if (handled.add(id).size === 640) stop.abort();
+  }, stop.signal, { atOnce: 64 });
+  // The client stays open, and must not keep the process alive.
+}
+
+async function checkWokenWait(connect) {
+  const projection = new Projection(client, "woken", { connect, reset() {}, apply() {}, category: "woken" });
+  await client.append(sold("woken-1"));
+  const { setTimeout: real } = globalThis;
+  // The first pauses between two looks never end by themselves.
+  globalThis.setTimeout = (run, ms, ...more) => real([2, 4, 8].includes(ms) ? () => {} : run, ms, ...more);
+  const stop = new AbortController();
+  const waiting = projection.wait(await client.sessionToken(), 60_000).finally(() => stop.abort());
+  await Promise.all([waiting, projection.run(stop.signal)]);
+  globalThis.setTimeout = real;
+}
+
 async function checkOwnCookies() {
   for (const headers of [{ "set-cookie": ["a=1", "b=2"], Location: "/" }, ["Set-Cookie", "a=1", "Location", "/", "Set-Cookie", "b=2"]]) {
     const app = express().use(sessionMiddleware(client)).use(async (_, response) => {
@@ -220,11 +274,14 @@ await checkCancellations();
 const store = await DevStore.start({ masterKey: true, login: true });
 await checkDevStore(store).finally(() => store.close());
 await checkTypedEvents();
+await checkPlainEvents();
+await checkBusyClient();
 await checkOwnCookies();
 await checkCachedStates();
 await checkStartsAndDelays();
 const open = () => new Sqlite("applications.db");
 await checkProjection("sqlite", open, (db, sql) => db.exec(sql), (sql) => open().prepare(sql).all());
+await checkWokenWait(open);
 const lazy = new Projection(client, "lazy", { connect: open, async reset() {}, apply() {} });
 await assert.rejects(lazy.rebuild(), /must not be async/);
 const pool = new pg.Pool({ host: postgres, user: "postgres" });

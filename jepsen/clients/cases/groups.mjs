@@ -1,6 +1,7 @@
 // Does what groups.py does, with the TypeScript client.
 import { EventEmitter, once } from "node:events";
 import { Client, event, GroupRefused, Park } from "../../../client/typescript/dist/index.js";
+import { toEvent } from "../../../client/typescript/dist/recorded.js";
 
 const client = new Client([process.argv[2]]);
 await client.append(["Slow", "Fails", "Bad", "Output", "Late"].map((type) => event("job-1", type, {})));
@@ -14,7 +15,7 @@ const send = node.makeUnaryRequest.bind(node);
 node.makeUnaryRequest = (path, encode, decode, request, metadata, options, done) =>
   send(path, encode, decode, request, metadata, options, (error, answer) => {
     if (answer && request.held?.length && request.credits === 0) calls.emit("report");
-    if (answer?.deliveries?.some((each) => each.event.type === "Late")) stop.abort();
+    if (answer?.deliveries?.some((each) => toEvent(each.event).type === "Late")) stop.abort();
     done(error, answer);
   });
 

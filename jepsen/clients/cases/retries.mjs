@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { promisify } from "node:util";
 import { Client, event } from "../../../client/typescript/dist/index.js";
-import { Transactions } from "../../../client/typescript/dist/nodes.js";
+import { Transactions } from "../../../client/typescript/dist/rpc.js";
+import { checkSharing } from "./sharing.mjs";
 
 const grpc = createRequire(new URL("../../../client/typescript/", import.meta.url))("@grpc/grpc-js");
 const asked = [];
@@ -24,3 +25,4 @@ node.forceShutdown();
 const [first, retry] = asked;
 assert.deepEqual([first.firstSentMsAgo, first.id], [0, retry.id]);
 assert(retry.firstSentMsAgo > 0);
+await checkSharing();

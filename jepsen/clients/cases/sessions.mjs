@@ -16,6 +16,23 @@ async function checkLargeTokens() {
   for (let nth = 0; nth < 12; nth++) assert(Buffer.concat([...combined, ...tokens]).includes(nth));
 }
 
+async function checkTokensOfAppends() {
+  const session = new Session();
+  const held = async () => (await session.tokens()).join(" ");
+  const add = (sent, origin, seq) => session.addAppend(Buffer.from(origin + seq), sent, origin, seq);
+  const early = await session.tokens();
+  for (const seq of [2, 3, 1]) add(early, "eu", seq);
+  add(early, "us", 9);
+  assert.equal(await held(), "eu3 us9");
+  // Only this token covers that of the other origin, so a later append with an earlier session must not replace it.
+  add(await session.tokens(), "eu", 4);
+  add(early, "eu", 5);
+  assert.equal(await held(), "eu4 eu5");
+  session.add(Buffer.from("read"), []);
+  add([Buffer.from("of a retry key")], "eu", 6);
+  assert.equal(await held(), "eu4 eu5 read eu6");
+}
+
 /** Sends a request through the middleware, and returns the browser's cookies after the answer. */
 async function visit(client, cookies, route) {
   const jar = { ...cookies };
@@ -76,6 +93,7 @@ async function checkPlainClients(client, neighbour) {
 }
 
 await checkLargeTokens();
+await checkTokensOfAppends();
 const [store, other] = [await DevStore.start({ login: true }), await DevStore.start()];
 try {
   const client = store.client("eu", { login: await store.addUser("shop", "read,append cart"), timeoutMs: 60_000 });
