@@ -134,6 +134,11 @@ def check_with_mocks(program: str, extension: str) -> None:
         print(f"ok  {result}")
 
 
+def check_sharing() -> None:
+    check_output([sys.executable, HERE / "sharing.py"], timeout=SOON)
+    print("ok  shared calls, and operations in one call, keep the rules of retries")
+
+
 def check_typed(program: str, file: Path | str) -> None:
     check_call([program, file], timeout=SOON)
     print("ok  typed events are read as they were written, or are refused")
@@ -150,6 +155,7 @@ def main(language, port):
             check_slips(cluster, sys.executable, "slips.py")
             check_values(cluster, sys.executable, "values.py")
             check_with_mocks(sys.executable, "py")
+            check_sharing()
             check_typed(sys.executable, HERE / "typed.py")
             check_projections(cluster.endpoints["us"][0])
             check_applications(cluster, sys.executable, HERE / "applications.py")

@@ -7,11 +7,13 @@ from typing import Any, NoReturn
 
 import grpc
 
+from ._shared import Shared
 from ._types import Login, Tls, _Password
 from .v1.aggregates_pb2_grpc import AggregatesStub
 from .v1.classes_pb2_grpc import ClassesStub
 from .v1.cluster_pb2_grpc import ClusterStub
 from .v1.conflicts_pb2_grpc import ConflictsStub
+from .v1.events_pb2 import AppendManyRequest
 from .v1.events_pb2_grpc import EventsStub
 from .v1.groups_pb2_grpc import GroupsStub
 from .v1.residency_pb2_grpc import ResidencyStub
@@ -57,6 +59,7 @@ class Node:
         self.residency = ResidencyStub(self.channel)
         self.retention = RetentionStub(self.channel)
         self.workers = WorkersStub(self.channel)
+        self.events.Append = Shared(self.events.Append, self.events.AppendMany, lambda one: AppendManyRequest(append=one))
         stubs = [each for each in vars(self).values() if each is not self.channel]
         # gRPC's own credentials for calls would start a thread for each call.
         for stub in stubs if login else ():
