@@ -14,9 +14,12 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from http.client import HTTPConnection
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "jepsen/clients"))
@@ -96,13 +99,40 @@ def redis(work: Path) -> Iterator[int]:
             server.kill()
 
 
-def measure(bench: list[str | Path], folder: Path, nodes: int, redis_port: int, word: str) -> dict[str, Any]:
-    """Runs a bench against the leader of a new region, and returns its results by row."""
-    with Regions("bench", free_ports(4 * nodes), sizes={"eu": nodes}, folder=folder, binary=BINARY) as region:
+@contextmanager
+def leader(folder: Path, nodes: int) -> Iterator[int]:
+    """Runs a new region, and gives the first port of its leader. The fourth one serves HTTP."""
+    with Regions("bench", free_ports(4 * nodes), "http", {"eu": nodes}, folder=folder, binary=BINARY) as region:
         region.start("eu")
-        endpoint = f"http://127.0.0.1:{region.ports['eu'][region.leader('eu') - 1]}"
-        lines = subprocess.check_output([*bench, endpoint, str(redis_port), word], text=True).splitlines()
+        yield region.ports["eu"][region.leader("eu") - 1]
+
+
+def measure(bench: list[str | Path], port: int, redis_port: int, word: str) -> dict[str, Any]:
+    """Runs a bench, and returns its results by row."""
+    lines = subprocess.check_output([*bench, f"http://127.0.0.1:{port}", str(redis_port), word], text=True).splitlines()
     return {result["row"]: result for result in map(json.loads, lines)}
+
+
+def measure_http(port: int) -> dict[str, Any]:
+    """Measures the row `operation` over HTTP."""
+
+    def post(path: str, body: object) -> float:
+        start = time.perf_counter()
+        connection.request("POST", f"/v1/{path}", json.dumps(body).encode(), {"Content-Type": "application/json"})
+        answer = connection.getresponse()
+        text = answer.read()
+        assert answer.status < 300, text
+        return 1000 * (time.perf_counter() - start)
+
+    calls = [
+        ("aggregates/counted-1", {"operations": [{"field": "total", "do": "increment", "by": 1}]}),
+        ("streams/plain-1", {"events": [{"type": "Added", "data": "x" * 254}]}),
+    ]
+    with closing(HTTPConnection("127.0.0.1", port)) as connection:
+        post("definitions", {"category": "counted", "version": 1, "fields": {"total": "pn-counter"}})
+        rounds = [[median(post(*call) for _ in range(50)) for call in calls] for _ in range(9)]
+    ours, baseline = map(median, zip(*rounds, strict=True))
+    return {"operation": {"ours": ours, "baseline": baseline, "unit": "ms"}}
 
 
 def cell(result: dict[str, Any] | None) -> str:
@@ -126,12 +156,18 @@ def main() -> None:
         built = shutil.ignore_patterns("node_modules", "dist", "generated", "v1")
         shutil.copytree(CHECKOUT / "client", work / "client", ignore=built)
         benches = {name: install(work) for name, install in LANGUAGES.items() if args.language in (None, name)}
-        with redis(work) as port:
-            results = [measure(bench, work / name, args.nodes, port, args.word) for name, bench in benches.items()]
-    print(f"| | {' | '.join(benches)} | must |\n|{'---|' * (len(benches) + 2)}")
+        results = {}
+        with redis(work) as redis_port:
+            for name, bench in benches.items():
+                with leader(work / name, args.nodes) as port:
+                    results[name] = measure(bench, port, redis_port, args.word)
+        if args.word in "operation":
+            with leader(work / "HTTP", args.nodes) as port:
+                results["HTTP"] = measure_http(port + 3)
+    print(f"| | {' | '.join(results)} | must |\n|{'---|' * (len(results) + 2)}")
     for row, (meaning, must) in ROWS.items():
-        if any(row in each for each in results):
-            print(f"| {meaning} | {' | '.join(cell(each.get(row)) for each in results)} | {must} |")
+        if any(row in each for each in results.values()):
+            print(f"| {meaning} | {' | '.join(cell(each.get(row)) for each in results.values())} | {must} |")
 
 
 main()
