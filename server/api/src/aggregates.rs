@@ -21,6 +21,7 @@ use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::aggregates_server::Aggregates as Service;
 use anabranch_views::aggregates::{AggregateError, Page, Parts};
+use anabranch_views::pace::Pace;
 use anabranch_views::read::Target;
 use bytes::Bytes;
 use futures_util::stream;
@@ -44,7 +45,7 @@ const LOOKED_AT_MAX: usize = 10_000;
 /// Number of bytes of values after which a page ends. One aggregate always fits. Many clients take messages
 /// of 4 MiB.
 const PAGE_BYTES: usize = 1024 * 1024;
-/// Pause between two looks of a watch. Faster changes come as one.
+/// Shortest time between two looks of a watch. Faster changes come as one.
 const WATCH_EVERY: Duration = Duration::from_millis(20);
 
 #[tonic::async_trait]
@@ -179,11 +180,11 @@ impl Service for Api {
         let quotas = pass.subscription().map_err(refusal_status)?;
         let api = self.clone();
         let moved = reading.shard.aggregates().moved();
-        let open = Some((reading, moved, None::<v1::Aggregate>));
+        let open = Some((reading, moved, Pace::new(WATCH_EVERY), None::<v1::Aggregate>));
         let watch = stream::unfold(open, move |open| {
             let api = api.clone();
             async move {
-                let (reading, mut moved, told) = open?;
+                let (reading, mut moved, mut pace, told) = open?;
                 loop {
                     moved.borrow_and_update();
                     let now = tokio::select! {
@@ -201,7 +202,7 @@ impl Service for Api {
                         Ok(now) if told.as_ref().is_some_and(|told| same(told, &now)) => {}
                         Ok(now) => {
                             let told = Some(now.clone());
-                            return Some((Ok(now), Some((reading, moved, told))));
+                            return Some((Ok(now), Some((reading, moved, pace, told))));
                         }
                         Err(status) => return Some((Err(status), None)),
                     }
@@ -210,7 +211,7 @@ impl Service for Api {
                         _ = api.clone().over() => {}
                         changed = moved.changed() => {
                             changed.ok()?;
-                            tokio::time::sleep(WATCH_EVERY).await;
+                            pace.turn().await;
                         }
                     }
                 }

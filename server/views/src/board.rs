@@ -53,11 +53,12 @@ impl<T: Default> Board<T> {
         self.asked.notify_one();
         next
     }
-    /// Waits until a reader watches [`next`](Self::next).
-    pub(super) async fn watched(self: Arc<Self>) {
-        if self.next.receiver_count() == 0 {
-            self.asked.notified().await;
-        }
+    /// Waits until a reader has called [`next`](Self::next). Each call ends one such wait at most.
+    pub(super) async fn asked(self: Arc<Self>) {
+        self.asked.notified().await;
+    }
+    pub(super) fn is_watched(&self) -> bool {
+        self.next.receiver_count() > 0
     }
 
     /// Gives the follower a moment to reach `position`. For readers that also answer while the view is being built.
@@ -82,14 +83,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_wakes_the_follower_and_keeps_it_awake_while_it_watches() {
+    fn a_reader_wakes_the_follower_once_and_watches_until_it_leaves() {
         let board = Arc::new(Board::<()>::new());
-        let mut watched = Arc::clone(&board).watched().boxed();
-        assert!((&mut watched).now_or_never().is_none());
+        let mut asked = Arc::clone(&board).asked().boxed();
+        assert!((&mut asked).now_or_never().is_none());
         let reader = board.next();
-        assert!(watched.now_or_never().is_some());
-        assert!(Arc::clone(&board).watched().now_or_never().is_some());
+        assert!(asked.now_or_never().is_some() && board.is_watched());
+        assert!(Arc::clone(&board).asked().now_or_never().is_none());
         drop(reader);
-        assert!(board.watched().now_or_never().is_none());
+        assert!(!board.is_watched());
     }
 }

@@ -12,9 +12,8 @@ use anabranch_log::store::{BundleSlice, StoreError};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::sync::watch::error::RecvError;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::pace::Pace;
 use super::read::View;
 use super::states::{Reach, SharedStates};
 
@@ -22,9 +21,9 @@ use super::states::{Reach, SharedStates};
 pub(super) const PASS_EVENTS: u64 = 8192;
 /// Work of passing over any number of events without reading them, in events.
 pub(super) const SKIP_WORK: u64 = 8;
-/// Shortest time from the start of one pass to the start of the next.
+/// Shortest time from the start of one pass to the start of the next, unless a reader asks.
 const GAP: Duration = Duration::from_millis(5);
-/// Longest time that new events wait for a pass, while no reader waits for the view. Each pass wakes a thread.
+/// Longest time that new events wait for a pass, while no reader watches the view. Each pass wakes a thread.
 const UNWATCHED_GAP: Duration = Duration::from_millis(50);
 /// Time between two flushes.
 const FLUSH_EVERY: Duration = Duration::from_secs(2);
@@ -53,9 +52,13 @@ pub(super) enum Pass {
 pub(super) trait Handler: Send + 'static {
     /// Returns the name of the view for log messages.
     fn name(&self) -> String;
-    /// Returns a future that ends once a reader waits for the view.
-    fn watched(&self) -> BoxFuture<'static, ()> {
-        Box::pin(async {})
+    /// Returns a future that ends once a reader asks for the view. The next pass then waits for no timer.
+    fn asked(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+    /// Returns false if no reader follows the changes of the view.
+    fn is_watched(&self) -> bool {
+        true
     }
     /// Returns the states, if its passes also load the copy of another node.
     fn states(&self) -> Option<Arc<SharedStates>> {
@@ -106,13 +109,11 @@ pub(super) async fn run<A>(
     mut applied: watch::Receiver<A>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let mut pace = Pace::new(GAP);
     let mut flush_at = Instant::now() + FLUSH_EVERY;
     loop {
-        pace.turn().await;
+        let next_turn = Instant::now() + GAP;
         applied.borrow_and_update();
         let stopping = *stop.borrow_and_update();
-        let watched = handler.watched();
         let flush = stopping || Instant::now() >= flush_at;
         let (back, passed) = blocking(move || {
             let passed = pass(&mut handler, flush);
@@ -126,12 +127,15 @@ pub(super) async fn run<A>(
         if stopping {
             return;
         }
+        let (asked, is_watched) = (handler.asked(), handler.is_watched());
         match passed {
-            Ok(Pass::More) => tokio::task::consume_budget().await,
+            Ok(Pass::More) => wait_unless(asked, next_turn).await,
             Ok(Pass::Done) => tokio::select! {
                 biased;
                 changed = stop.changed() => if changed.is_err() { return },
-                changed = next_due(&mut applied, watched) => if changed.is_err() { return },
+                changed = next_due(&mut applied, asked, is_watched.then_some(next_turn)) => {
+                    if changed.is_err() { return }
+                }
                 () = sleep_until(flush_at) => {}
             },
             Err(error) => {
@@ -151,14 +155,24 @@ pub(super) async fn run<A>(
     }
 }
 
-/// Waits until the log has moved, and the next pass is due.
+/// Waits until the log has moved, and the next pass is due. Only a view that is watched has a `turn`.
 async fn next_due<A>(
     applied: &mut watch::Receiver<A>,
-    watched: BoxFuture<'_, ()>,
+    asked: BoxFuture<'_, ()>,
+    turn: Option<Instant>,
 ) -> Result<(), RecvError> {
     applied.changed().await?;
-    let _ = timeout(UNWATCHED_GAP, watched).await;
+    wait_unless(asked, turn.unwrap_or_else(|| Instant::now() + UNWATCHED_GAP)).await;
     Ok(())
+}
+
+/// Waits until `due`, unless a reader asks.
+async fn wait_unless(asked: BoxFuture<'_, ()>, due: Instant) {
+    tokio::task::consume_budget().await;
+    // A timer that is due would still wait for the next tick.
+    if Instant::now() < due {
+        let _ = timeout_at(due, asked).await;
+    }
 }
 
 pub(super) fn pass(handler: &mut impl Handler, flush: bool) -> Result<Pass, PassError> {
@@ -182,6 +196,7 @@ mod tests {
     use std::collections::VecDeque;
 
     use parking_lot::Mutex;
+    use tokio::sync::Notify;
 
     use super::*;
 
@@ -189,9 +204,13 @@ mod tests {
     struct Scripted {
         script: VecDeque<Result<Pass, PassError>>,
         calls: Arc<Mutex<Vec<&'static str>>>,
+        asked: Arc<Notify>,
     }
 
     impl Handler for Scripted {
+        fn asked(&self) -> BoxFuture<'static, ()> {
+            Box::pin(Arc::clone(&self.asked).notified_owned())
+        }
         fn name(&self) -> String {
             "scripted".into()
         }
@@ -215,6 +234,7 @@ mod tests {
     /// A follower at work, and all that it hears from outside.
     struct Following {
         calls: Arc<Mutex<Vec<&'static str>>>,
+        asked: Arc<Notify>,
         applied: watch::Sender<u64>,
         stop: watch::Sender<bool>,
         task: tokio::task::JoinHandle<()>,
@@ -225,10 +245,11 @@ mod tests {
             let calls = Arc::default();
             let applied = watch::Sender::new(0);
             let stop = watch::Sender::new(false);
-            let handler =
-                Scripted { script: script.into_iter().collect(), calls: Arc::clone(&calls) };
+            let asked = Arc::default();
+            let script = script.into_iter().collect();
+            let handler = Scripted { script, calls: Arc::clone(&calls), asked: Arc::clone(&asked) };
             let task = tokio::spawn(run(handler, applied.subscribe(), stop.subscribe()));
-            Self { calls, applied, stop, task }
+            Self { calls, asked, applied, stop, task }
         }
         /// Waits for `count` calls, and returns them all.
         async fn calls(&self, count: usize) -> Vec<&'static str> {
@@ -247,6 +268,23 @@ mod tests {
         assert_eq!(following.calls(3).await, ["pass"; 3], "it waits for the log");
         following.applied.send_replace(1);
         assert_eq!(following.calls(4).await, ["pass"; 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_waits_for_no_timer() {
+        let following = Following::of([]);
+        for passes in 1..5 {
+            // Time stands still while this task runs.
+            for _ in 0..10_000 {
+                if following.calls.lock().len() < passes {
+                    std::thread::sleep(Duration::from_millis(1));
+                    tokio::task::yield_now().await;
+                }
+            }
+            assert_eq!(following.calls.lock().len(), passes);
+            following.applied.send_replace(passes as u64);
+            following.asked.notify_one();
+        }
     }
 
     #[tokio::test]

@@ -28,7 +28,8 @@ use anabranch_log::index::Direction;
 use anabranch_log::store::{BundleSlice, StoreError};
 use bytes::Bytes;
 use parking_lot::RwLock;
-use tokio::sync::watch;
+use futures_util::future::BoxFuture;
+use tokio::sync::{Notify, watch};
 
 use super::follow::{self, Handler, PASS_EVENTS, Pass, PassError, check_life, work};
 use super::read::{Bells, Order, View};
@@ -66,6 +67,8 @@ pub struct Offsets {
     recent: RwLock<Recent>,
     /// Global position up to which events have their offsets.
     walked: watch::Sender<u64>,
+    /// Wakes the follower when a reader begins to watch `walked`.
+    asked: Notify,
     grown: parking_lot::Mutex<Bells>,
     /// A key that a reader could not read.
     damaged: parking_lot::Mutex<Option<StateError>>,
@@ -110,6 +113,7 @@ impl Offsets {
 
     /// Returns a watch on the global position up to which events have their offsets.
     pub fn walked(&self) -> watch::Receiver<u64> {
+        self.asked.notify_one();
         self.walked.subscribe()
     }
 
@@ -246,6 +250,7 @@ impl<V: View> Follower<V> {
             states,
             recent: RwLock::default(),
             walked: watch::Sender::new(0),
+            asked: Notify::new(),
             grown: Default::default(),
             damaged: Default::default(),
             pending: Default::default(),
@@ -428,6 +433,11 @@ impl<V: View> Follower<V> {
 impl<V: View> Handler for Follower<V> {
     fn name(&self) -> String {
         "offsets of Kafka's topics".to_owned()
+    }
+
+    fn asked(&self) -> BoxFuture<'static, ()> {
+        let offsets = Arc::clone(&self.offsets);
+        Box::pin(async move { offsets.asked.notified().await })
     }
 
     fn states(&self) -> Option<Arc<SharedStates>> {

@@ -51,7 +51,6 @@ impl Api {
         let mut moved = Vec::from_iter(shards.iter().map(|shard| shard.aggregates().moved()));
         let mut pace = Pace::new(WATCH_EVERY);
         loop {
-            pace.turn().await;
             moved.iter_mut().for_each(|moved| moved.mark_unchanged());
             self.gateway.check_not_sealed().map_err(refusal_status)?;
             let account = Arc::clone(&pass.account);
@@ -75,6 +74,7 @@ impl Api {
                 () = sleep_until(until) => return Ok(page),
                 (changed, ..) = any_moved => changed.map_err(|_| refused(AggregateError::Closed))?,
             }
+            pace.turn().await;
             deadline = soon();
         }
     }

@@ -360,8 +360,11 @@ impl<V: View> Handler for Follower<V> {
     fn name(&self) -> String {
         format!("aggregates of shard {}", self.shard)
     }
-    fn watched(&self) -> BoxFuture<'static, ()> {
-        Box::pin(Arc::clone(&self.board).watched())
+    fn asked(&self) -> BoxFuture<'static, ()> {
+        Box::pin(Arc::clone(&self.board).asked())
+    }
+    fn is_watched(&self) -> bool {
+        self.board.is_watched()
     }
     fn reach(&self) -> Reach {
         self.view.region(Reach::of)

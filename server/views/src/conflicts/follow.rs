@@ -399,8 +399,11 @@ impl<V: View> Handler for Follower<V> {
         };
         format!("conflicts of shard {} in {order} order", self.shard)
     }
-    fn watched(&self) -> BoxFuture<'static, ()> {
-        Box::pin(Arc::clone(&self.board).watched())
+    fn asked(&self) -> BoxFuture<'static, ()> {
+        Box::pin(Arc::clone(&self.board).asked())
+    }
+    fn is_watched(&self) -> bool {
+        self.board.is_watched()
     }
     fn states(&self) -> Option<Arc<SharedStates>> {
         Some(Arc::clone(&self.states))

@@ -11,7 +11,6 @@ use anabranch_log::derived::states::{CHANGES_MAX, StateError, States};
 use anabranch_log::index::{Direction, Wanted};
 use anabranch_log::store::{BundleSlice, StoreError};
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 
 use super::pairs::Pairs;
 use super::{BY_DUE, BY_POSITION, PROGRESS, Place, Summary, Timer, Timers, Walked};
@@ -171,8 +170,8 @@ impl<V: View> Handler for Follower<V> {
         "timers".to_owned()
     }
 
-    fn watched(&self) -> BoxFuture<'static, ()> {
-        Box::pin(std::future::pending())
+    fn is_watched(&self) -> bool {
+        false
     }
 
     fn states(&self) -> Option<Arc<SharedStates>> {
