@@ -8,7 +8,7 @@ use anabranch_proto::v1::aggregates_server::Aggregates;
 use futures_util::stream::iter;
 use futures_util::{Stream, StreamExt};
 use serde_json::{Value as Json, json};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::{End, Node, token};
 
@@ -42,6 +42,16 @@ pub fn aggregate(value: Json, seq: u64) -> v1::Aggregate {
 #[tonic::async_trait]
 impl Aggregates for Node {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::Aggregate, Status>> + Send>>;
+
+    type OperateManyStream =
+        Pin<Box<dyn Stream<Item = Result<v1::AppendManyResponse, Status>> + Send>>;
+
+    async fn operate_many(
+        &self,
+        _: Request<Streaming<v1::OperateManyRequest>>,
+    ) -> Result<Response<Self::OperateManyStream>, Status> {
+        Err(Status::unimplemented("not in the script"))
+    }
 
     async fn define(
         &self,

@@ -17,6 +17,7 @@ use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::{Context, SessionToken};
 use anabranch_engine::gateway::read::covering;
 use anabranch_engine::gateway::{Pass, Shards, seen_in};
+use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::aggregates_server::Aggregates as Service;
@@ -27,9 +28,10 @@ use bytes::Bytes;
 use futures_util::stream;
 use futures_util::stream::BoxStream;
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::Api;
+use super::append_many::Answers;
 use super::conditions::Conditions;
 use super::elsewhere::Via;
 use super::page::page_size;
@@ -50,6 +52,7 @@ const WATCH_EVERY: Duration = Duration::from_millis(20);
 
 #[tonic::async_trait]
 impl Service for Api {
+    type OperateManyStream = Answers;
     type WatchStream = BoxStream<'static, Result<v1::Aggregate, Status>>;
 
     async fn define(
@@ -160,6 +163,13 @@ impl Service for Api {
         self.handle_operate(request).await
     }
 
+    async fn operate_many(
+        &self,
+        request: Request<Streaming<v1::OperateManyRequest>>,
+    ) -> Result<Response<Answers>, Status> {
+        Ok(Response::new(self.handle_many(request)))
+    }
+
     async fn get(
         &self,
         request: Request<v1::GetAggregateRequest>,
@@ -241,12 +251,7 @@ impl Service for Api {
         let limit = page_size(request.limit)?;
         let session = self.seen(request.session_token).await?;
         let deadline = Instant::now() + self.session_wait(request.deadline_ms);
-        let definition = shards
-            .first()
-            .aggregates()
-            .newest(&request.category, deadline)
-            .await
-            .map_err(refused)?;
+        let definition = newest(shards.first(), &request.category).await?;
         let definition = definition.ok_or_else(|| no_definition(&request.category))?;
         let conditions = Conditions::read(&request.conditions, &definition)?;
         let shown = selection(&definition, &request.select, request.top)?;
@@ -319,7 +324,7 @@ impl Api {
         if !request.select.is_empty() || request.top > 0 {
             let (aggregates, deadline) = (shard.aggregates(), Instant::now() + within);
             aggregates.await_context(&session, deadline).await.map_err(refused)?;
-            let newest = aggregates.newest(category(&stream), deadline).await.map_err(refused)?;
+            let newest = newest(&shard, category(&stream)).await?;
             let newest = newest.ok_or_else(|| no_definition(category(&stream)))?;
             parts.shown = selection(&newest, &request.select, request.top)?;
         }
@@ -335,6 +340,14 @@ impl Api {
             via,
         })
     }
+}
+
+/// Returns the newest definition of a category that a shard holds.
+pub(super) async fn newest(
+    shard: &Shard,
+    category: &str,
+) -> Result<Option<Arc<Definition>>, Status> {
+    shard.aggregates().newest(category).await.map_err(|error| refused(error.into()))
 }
 
 fn no_definition(category: &str) -> Status {

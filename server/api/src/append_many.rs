@@ -1,6 +1,7 @@
-//! AppendMany: many appends in one call, so that none pays for a call of its own.
+//! AppendMany and OperateMany: many appends in one call, so that none pays for a call of its own.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anabranch_base::admission::Method;
 use anabranch_engine::gateway::{Call, Counted, Pass, wire};
@@ -10,7 +11,7 @@ use anabranch_proto::v1::append_many_response::Outcome;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, unfold};
 use futures_util::{FutureExt, StreamExt};
-use tonic::{Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::Api;
 use super::malformed::in_words_of_ours;
@@ -18,27 +19,62 @@ use super::malformed::in_words_of_ours;
 /// Answers on their way to a caller.
 pub(super) type Answers = BoxStream<'static, Result<v1::AppendManyResponse, Status>>;
 
+/// One request of a call.
+pub(super) trait Numbered: Send + 'static {
+    /// Method that it is counted as.
+    const METHOD: Method;
+    fn number(&self) -> u64;
+    fn append(
+        self,
+        api: &Api,
+        pass: Arc<Pass>,
+    ) -> impl Future<Output = Result<v1::AppendResponse, Status>> + Send;
+}
+
+impl Numbered for v1::AppendManyRequest {
+    const METHOD: Method = Method::APPEND;
+    fn number(&self) -> u64 {
+        self.number
+    }
+    async fn append(self, api: &Api, pass: Arc<Pass>) -> Result<v1::AppendResponse, Status> {
+        let call = Call::new(pass, wire::duration(self.within_ms.into()));
+        Ok(api.append(call, None, required("append", self.append)?).await?)
+    }
+}
+
+impl Numbered for v1::OperateManyRequest {
+    const METHOD: Method = Method::OPERATE;
+    fn number(&self) -> u64 {
+        self.number
+    }
+    async fn append(self, api: &Api, pass: Arc<Pass>) -> Result<v1::AppendResponse, Status> {
+        let mut request = Request::new(required("operate", self.operate)?);
+        request.extensions_mut().insert(pass);
+        if self.within_ms > 0 {
+            request.set_timeout(Duration::from_millis(self.within_ms.into()));
+        }
+        api.handle_operate(request).await.map(Response::into_inner)
+    }
+}
+
 /// One call.
-struct Many {
+struct Many<T> {
     api: Api,
     pass: Arc<Pass>,
     /// Requests of the caller; `None` once no more are taken.
-    asked: Option<Streaming<v1::AppendManyRequest>>,
+    asked: Option<Streaming<T>>,
     working: FuturesUnordered<BoxFuture<'static, v1::AppendManyResponse>>,
     /// Ends once the call has to take no more requests.
     over: BoxFuture<'static, Status>,
 }
 
 impl Api {
-    pub(super) fn handle_append_many(
-        &self,
-        pass: Arc<Pass>,
-        asked: Streaming<v1::AppendManyRequest>,
-    ) -> Answers {
+    pub(super) fn handle_many(&self, request: Request<Streaming<impl Numbered>>) -> Answers {
+        let pass = self.pass(request.extensions());
         let over = self.clone().over().boxed();
         let api = self.clone();
         let working = FuturesUnordered::new();
-        let many = Many { api, pass, asked: Some(asked), working, over };
+        let many = Many { api, pass, asked: Some(request.into_inner()), working, over };
         unfold(many, |mut many| async {
             let answer = many.next().await?;
             Some((answer, many))
@@ -46,27 +82,20 @@ impl Api {
         .boxed()
     }
 
-    async fn append_one(
-        self,
-        pass: Arc<Pass>,
-        asked: v1::AppendManyRequest,
-    ) -> v1::AppendManyResponse {
-        let counted = Counted::begin(self.admission(), Method::APPEND);
-        let call = Call::new(pass, wire::duration(asked.within_ms.into()));
-        let result = match required("append", asked.append) {
-            Ok(message) => self.append(call, None, message).await.map_err(Status::from),
-            Err(error) => Err(error.into()),
-        };
+    async fn append_one<T: Numbered>(self, pass: Arc<Pass>, asked: T) -> v1::AppendManyResponse {
+        let counted = Counted::begin(self.admission(), T::METHOD);
+        let number = asked.number();
+        let result = asked.append(&self, pass).await;
         counted.end(result.as_ref().err());
         let outcome = match result {
             Ok(response) => Outcome::Appended(response),
             Err(status) => Outcome::Failed((&status).into()),
         };
-        v1::AppendManyResponse { number: asked.number, outcome: Some(outcome) }
+        v1::AppendManyResponse { number, outcome: Some(outcome) }
     }
 }
 
-impl Many {
+impl<T: Numbered> Many<T> {
     /// Returns the next answer, and `None` after the last one.
     async fn next(&mut self) -> Option<Result<v1::AppendManyResponse, Status>> {
         loop {
@@ -83,7 +112,7 @@ impl Many {
                         if let Err(over) = self.api.gateway.renew(&mut self.pass) {
                             self.asked = None;
                             let outcome = Some(Outcome::Failed((&refusal_status(over)).into()));
-                            return Some(Ok(v1::AppendManyResponse { number: asked.number, outcome }));
+                            return Some(Ok(v1::AppendManyResponse { number: asked.number(), outcome }));
                         }
                         let pass = Arc::clone(&self.pass);
                         self.working.push(self.api.clone().append_one(pass, asked).boxed());
@@ -103,9 +132,7 @@ impl Many {
     }
 }
 
-async fn next(
-    asked: &mut Option<Streaming<v1::AppendManyRequest>>,
-) -> Result<Option<v1::AppendManyRequest>, Status> {
+async fn next<T>(asked: &mut Option<Streaming<T>>) -> Result<Option<T>, Status> {
     match asked {
         Some(asked) => asked.message().await,
         None => Ok(None),

@@ -1,9 +1,10 @@
 //! The service that gives out the log for backups. The log holds everything, so only the Raft port serves it.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_engine::shard::GiveUpError;
+use anabranch_engine::shard::{GiveUpError, Shard};
 use anabranch_log::archive::ManifestId;
 use anabranch_log::{Record, RecordKind};
 use anabranch_proto::internal::backup_server::Backup;
@@ -111,14 +112,14 @@ impl Backup for Operator {
         request: Request<GiveUpArchivedRequest>,
     ) -> Result<Response<GiveUpArchivedResponse>, Status> {
         let GiveUpArchivedRequest { shard, object, dry_run } = request.into_inner();
-        let shard = self.api()?.shard_at(shard)?.clone();
-        match blocking(move || shard.give_up(&object, dry_run)).await {
-            Ok(lost) => {
-                Ok(Response::new(GiveUpArchivedResponse { first: lost.start, end: lost.end }))
-            }
-            Err(error @ GiveUpError::Unknown) => Err(Status::not_found(error.to_string())),
-            Err(error) => Err(Status::failed_precondition(error.to_string())),
+        let api = self.api()?;
+        let shard = api.shard_at(shard)?;
+        let mut lost = give_up(shard, &object, true).await?;
+        if !dry_run {
+            api.rebuild_without(shard, &object).await?;
+            lost = give_up(shard, &object, false).await?;
         }
+        Ok(Response::new(GiveUpArchivedResponse { first: lost.start, end: lost.end }))
     }
 
     async fn unused_folders(
@@ -129,6 +130,14 @@ impl Backup for Operator {
         let folders = shard.unused_folders().await.map_err(unavailable)?;
         Ok(Response::new(UnusedFoldersResponse { folders }))
     }
+}
+
+async fn give_up(shard: &Shard, object: &str, is_dry_run: bool) -> Result<Range<u64>, Status> {
+    let (shard, object) = (shard.clone(), object.to_owned());
+    blocking(move || shard.give_up(&object, is_dry_run)).await.map_err(|error| match error {
+        GiveUpError::Unknown => Status::not_found(error.to_string()),
+        _ => Status::failed_precondition(error.to_string()),
+    })
 }
 
 fn unavailable(error: impl std::error::Error) -> Status {

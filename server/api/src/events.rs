@@ -30,8 +30,7 @@ impl Events for Api {
         &self,
         request: Request<Streaming<v1::AppendManyRequest>>,
     ) -> Result<Response<Self::AppendManyStream>, Status> {
-        let pass = self.pass(request.extensions());
-        Ok(Response::new(self.handle_append_many(pass, request.into_inner())))
+        Ok(Response::new(self.handle_many(request)))
     }
 
     async fn read(

@@ -30,7 +30,9 @@ const BEFORE_LOG_IN: [&str; 2] = [
     "/event_store.client.server_features.ServerFeatures/GetSupportedMethods",
     "/event_store.client.gossip.Gossip/Read",
 ];
-const APPEND_MANY: &str = "/anabranch.v1.Events/AppendMany";
+/// Calls that renew their pass for each message.
+const SHARED: [&str; 2] =
+    ["/anabranch.v1.Events/AppendMany", "/anabranch.v1.Aggregates/OperateMany"];
 
 /// Serves what `inner` serves, to callers that are let in.
 #[derive(Clone)]
@@ -72,8 +74,7 @@ where
                 Err(refusal) => return Ok(refusal_status(refusal).into_http()),
             };
             request.extensions_mut().insert(Arc::clone(&pass));
-            // That call renews its pass for each message.
-            if pass.permissions().is_none() || request.uri().path() == APPEND_MANY {
+            if pass.permissions().is_none() || SHARED.contains(&request.uri().path()) {
                 return inner.call(request).await;
             }
             let only_reads = METHODS.contains(&request.uri().path());

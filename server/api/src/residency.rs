@@ -9,7 +9,6 @@ use anabranch_core::event::category;
 use anabranch_core::format::Feature;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::topic_stream;
-use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::residency::{Holders, Rule, Rules};
 use anabranch_core::sequencer::Submission;
@@ -22,12 +21,11 @@ use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::residency_server::Residency;
-use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::classes::region;
-use super::refusal::{not_leader, of_aggregate, of_read};
+use super::refusal::{not_leader, of_read};
 
 type Changed = Result<Response<v1::ResidencyChanged>, Status>;
 
@@ -201,10 +199,8 @@ impl Change {
         });
         let mut covered = defined.await;
         covered.retain(|category| self.gives_rule(category));
-        let deadline = Instant::now() + SESSION_WAIT_DEFAULT;
         for category in covered {
-            let newest = shard.aggregates().newest(&category, deadline).await;
-            let newest = newest.map_err(|error| of_aggregate(error, SESSION_WAIT_DEFAULT))?;
+            let newest = super::aggregates::newest(shard, &category).await?;
             if newest.is_some_and(|definition| definition.has_bounded_counter()) {
                 return Err(bounded("category", &category));
             }

@@ -1,18 +1,22 @@
 //! Declares a definition in all shards, after a check of what it changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use anabranch_base::env::blocking;
 use anabranch_core::aggregate::{DEFINITION_BYTES, Definition, Dropped};
 use anabranch_core::declared::Declare;
 use anabranch_core::json::vet;
 use anabranch_core::{Context, Refusal};
+use anabranch_engine::gateway::Call;
 use anabranch_engine::shard::Shard;
 use anabranch_proto::{convert, v1};
+use anabranch_views::aggregates::REBUILD;
 use anabranch_views::read::Target;
 use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
-use super::{refused, soon};
+use super::{newest, refused};
 use crate::Api;
 use crate::declare::declaring;
 use crate::read::token_of;
@@ -161,7 +165,7 @@ impl Api {
     ) -> Result<(Option<Arc<Definition>>, Context), Status> {
         let seen =
             self.await_session(shard, asked.session_token.clone(), asked.deadline_ms).await?;
-        Ok((shard.aggregates().newest(category, soon()).await.map_err(refused)?, seen))
+        Ok((newest(shard, category).await?, seen))
     }
 
     pub(super) async fn define_in(
@@ -204,6 +208,28 @@ impl Api {
         let appended = self.append_rule(shard, request, append).await?;
         (response.dot, response.session_token) = (appended.first, appended.session_token);
         Ok(response)
+    }
+
+    /// Declares each definition again, because the events of an `object` of the archive are about to be given up. Every node
+    /// then computes the aggregates without them. A definition that is among them stays in force.
+    pub(crate) async fn rebuild_without(&self, shard: &Shard, object: &str) -> Result<(), Status> {
+        shard.aggregates().catch_up().await;
+        let of = shard.clone();
+        let all = blocking(move || of.aggregates().definitions()).await;
+        // A definition that is being built follows the one that is served.
+        let newest =
+            BTreeMap::from_iter(all.iter().map(|it| (&it.definition.category, &*it.definition)));
+        for definition in newest.into_values() {
+            let mut append = declaring(shard, definition);
+            for event in &mut append.events {
+                let mut id = blake3::Hasher::new();
+                id.update(object.as_bytes()).update(&event.payload);
+                event.id = id.finalize().as_bytes()[..16].to_vec().into();
+                event.metadata.insert(REBUILD.to_owned(), String::new());
+            }
+            self.append(Call::new(self.gateway.own_pass(), None).to(shard), None, append).await?;
+        }
+        Ok(())
     }
 }
 

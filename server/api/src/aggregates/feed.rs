@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::Refusal;
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::feed::FeedCursor;
+use anabranch_core::{Context, Refusal};
 use anabranch_engine::gateway::read::covering;
 use anabranch_engine::gateway::seen_in;
 use anabranch_proto::convert::{invalid, refusal_status};
@@ -43,7 +43,9 @@ impl Api {
         let until = Instant::now() + wait(request.wait_ms)?;
         let mut deadline = Instant::now() + self.session_wait(request.deadline_ms);
         let shards = self.gateway.shards();
+        let rebuilds = self.rebuilds(&request.category).await?;
         let resumed = self.resumed(&request, deadline).await?;
+        let resumed = resumed.filter(|cursor| cursor.given.covers(&rebuilds));
         let reset = resumed.is_none();
         let start = || FeedCursor::start(&request.category, shards.count().into());
         let mut cursor = resumed.unwrap_or_else(start);
@@ -58,6 +60,9 @@ impl Api {
             let page = self.next_page(&mut cursor, limit, &via, deadline).await?;
             drop(turn);
             account.check()?;
+            if self.rebuilds(&request.category).await? != rebuilds {
+                return Err(Status::unavailable("the aggregates are computed again; call again"));
+            }
             if self.gateway.renew(&mut pass).map_err(refusal_status)? {
                 return Err(Status::unavailable(
                     "the permissions of the user have changed; call again",
@@ -77,6 +82,12 @@ impl Api {
             pace.turn().await;
             deadline = soon();
         }
+    }
+
+    /// Returns the declarations that a cursor must have passed, or its copy begins again.
+    async fn rebuilds(&self, category: &str) -> Result<Context, Status> {
+        let rebuilds = self.gateway.shards().first().aggregates().rebuilds(category).await;
+        rebuilds.map_err(|error| refused(error.into()))
     }
 
     /// Returns the cursor of a request once this node holds its events. Returns `None` if there is none, or if they are lost.

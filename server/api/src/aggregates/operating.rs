@@ -20,7 +20,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Extensions, Request, Response, Status};
 
-use super::{no_definition, refused};
+use super::{newest, no_definition, refused};
 use crate::Api;
 use crate::elsewhere::Via;
 use crate::read::session_token;
@@ -41,7 +41,7 @@ pub(super) struct Prepared {
 }
 
 impl Api {
-    pub(super) async fn handle_operate(
+    pub(crate) async fn handle_operate(
         &self,
         request: Request<v1::OperateRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
@@ -144,8 +144,7 @@ impl Api {
         observed.iter().for_each(|observed| known.merge(observed));
         aggregates.await_context(&known, deadline).await.map_err(refused)?;
         let name = category(&stream);
-        let definition = aggregates.newest(name, deadline).await.map_err(refused)?;
-        let definition = definition.ok_or_else(|| no_definition(name))?;
+        let definition = newest(shard, name).await?.ok_or_else(|| no_definition(name))?;
         let mut sent = parse(&request.operations)?;
         let former_names = Vec::from_iter(sent.iter_mut().map(|json| rename(json, &definition)));
         let mut is_placed = sent.iter().any(|json| does(json) == "spread");

@@ -6,6 +6,7 @@ use anabranch_base::admission;
 use anabranch_engine::gateway::Settings;
 use anabranch_proto::Message;
 use anabranch_proto::lane::{ANSWER, CANCEL, Call, FAILED, Head, NOT_TAKEN, PING, USED_FOR, Wire};
+use anabranch_proto::v1::aggregates_client::AggregatesClient;
 use anabranch_proto::v1::append_many_response::{Failed, Outcome};
 use anabranch_proto::v1::groups_client::GroupsClient;
 use anabranch_proto::v1::{self, AppendRequest, FetchRequest, SettleRequest, settlement};
@@ -181,4 +182,31 @@ async fn appends_that_share_a_call_of_grpc_get_their_own_answers() {
     for v1::AppendManyResponse { number, outcome } in answers {
         assert_eq!(matches!(outcome, Some(Outcome::Appended(_))), number == 1, "{outcome:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operations_that_share_a_call_of_grpc_count_once_each() {
+    let (cluster, _) = Lane::start(Settings::default(), &["eu"]).await;
+    let mut aggregates = AggregatesClient::new(cluster.channel(0).await);
+    let definition = r#"{"category": "post", "version": 1, "fields": {"likes": "pn-counter"}}"#;
+    let definition = v1::DefineRequest { definition: definition.into(), ..Default::default() };
+    aggregates.define(definition).await.unwrap();
+    // The third repeats the first.
+    let asked = [(1, 1, "likes"), (2, 2, "likes"), (3, 1, "likes"), (4, 4, "unknown")];
+    let asked = asked.map(|(number, id, field)| {
+        let operations = vec![format!(r#"{{"field": "{field}", "do": "increment", "by": 1}}"#)];
+        let stream = "post-1".to_owned();
+        let operations = Some(v1::PrepareRequest { stream, operations, ..Default::default() });
+        let operate =
+            v1::OperateRequest { operations, id: vec![id; 16].into(), ..Default::default() };
+        v1::OperateManyRequest { number, within_ms: 30_000, operate: Some(operate) }
+    });
+    let answers = aggregates.operate_many(stream::iter(asked)).await.unwrap();
+    let answers: Vec<_> = answers.into_inner().try_collect().await.unwrap();
+    assert_eq!(answers.len(), 4);
+    for v1::AppendManyResponse { number, outcome } in answers {
+        assert_eq!(matches!(outcome, Some(Outcome::Appended(_))), number < 4, "{outcome:?}");
+    }
+    let read = v1::GetAggregateRequest { stream: "post-1".into(), ..Default::default() };
+    assert_eq!(aggregates.get(read).await.unwrap().into_inner().value, r#"{"likes":2}"#);
 }

@@ -36,7 +36,7 @@ impl World {
         world.regions[EU].apis[0].define(define).await.unwrap();
         for shard in world.regions.iter().flat_map(|region| &region.shards) {
             let until = Instant::now() + SOON;
-            while shard.aggregates().newest("stock", until).await.unwrap().is_none() {
+            while shard.aggregates().newest("stock").await.unwrap().is_none() {
                 assert!(Instant::now() < until, "it is known everywhere");
                 sleep(Duration::from_millis(20)).await;
             }

@@ -26,13 +26,14 @@ const KURRENTDB: [(&str, &str); 14] = [
 ];
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 62] = [
+const METHODS: [(&str, &str); 63] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
     ("Events", "ListStreams"),
     ("Groups", "Fetch"),
     ("Groups", "Settle"),
+    ("Aggregates", "Operate"),
     ("Groups", "Claim"),
     ("Events", "Includes"),
     ("Workers", "Report"),
@@ -49,7 +50,7 @@ const METHODS: [(&str, &str); 62] = [
     ("Transactions", "InDoubt"),
     ("Timers", "List"),
     ("Aggregates", "Get"),
-    ("Aggregates", "Operate"),
+    ("Aggregates", "OperateMany"),
     ("Aggregates", "Prepare"),
     ("Aggregates", "Query"),
     ("Aggregates", "Watch"),
@@ -103,6 +104,8 @@ impl Method {
     pub const FETCH: Self = Self(4);
     /// `Groups.Settle`, likewise.
     pub const SETTLE: Self = Self(5);
+    /// `Aggregates.Operate`, likewise.
+    pub const OPERATE: Self = Self(6);
 
     /// Returns the method with this path; `None` for services that are not ours, such as health checks.
     pub fn at(path: &str) -> Option<Self> {
@@ -216,6 +219,7 @@ mod tests {
         assert_eq!(first_of_kafka.0, wanted.len(), "a method was removed");
         assert_eq!(Method::at("/grpc.health.v1.Health/Check"), None);
         assert_eq!((Method::APPEND.service(), Method::APPEND.name()), ("Events", "Append"));
+        assert_eq!(Method::named("Aggregates/Operate"), Some(Method::OPERATE));
     }
 
     #[test]

@@ -314,7 +314,7 @@ impl Gateway {
         self.check_schemas(shard, account, &mut append.submission).await?;
         self.check_receipts(shard, account, &append.submission.request.events).await?;
         self.decide_topics(shard, &mut append, deadline).await?;
-        super::counters::mark(shard, &mut append.submission.request.events, deadline).await?;
+        super::counters::mark(shard, &mut append.submission.request.events).await?;
         let owned = self.own_new_group(shard, &mut append.submission, deadline).await?;
         let mut asked = Vec::new();
         loop {

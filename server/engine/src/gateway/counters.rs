@@ -5,21 +5,16 @@ use anabranch_core::format::Feature;
 use anabranch_core::region::Region;
 use anabranch_core::retention::is_marker;
 use anabranch_core::{Refusal, rights};
-use tokio::time::Instant;
 
+use super::schemas::definition;
 use crate::shard::Shard;
 
 /// Marks changes of rights, and deletions of streams with a bounded counter. Before format 4, refuses
 /// what would not have its whole effect.
-pub(super) async fn mark(
-    shard: &Shard,
-    events: &mut [Event],
-    deadline: Instant,
-) -> Result<(), Refusal> {
+pub(super) async fn mark(shard: &Shard, events: &mut [Event]) -> Result<(), Refusal> {
     for event in events.iter_mut().filter(|event| event.kind.starts_with('$')) {
         let changes_rights = event.kind == rights::EVENT_TYPE;
-        let ends =
-            is_marker(&event.kind) && has_counter(shard, category(&event.stream), deadline).await?;
+        let ends = is_marker(&event.kind) && has_counter(shard, category(&event.stream)).await?;
         if !changes_rights && !is_marker(&event.kind) {
             continue;
         }
@@ -36,12 +31,6 @@ pub(super) async fn mark(
     Ok(())
 }
 
-async fn has_counter(shard: &Shard, category: &str, deadline: Instant) -> Result<bool, Refusal> {
-    if !shard.state().region(|region| region.has_aggregates(category)) {
-        return Ok(false);
-    }
-    let began = Instant::now();
-    let newest = shard.aggregates().newest(category, deadline).await;
-    let behind = |_| Refusal::NotCaughtUp { missing: Default::default(), waited: began.elapsed() };
-    Ok(newest.map_err(behind)?.is_some_and(|definition| definition.has_bounded_counter()))
+async fn has_counter(shard: &Shard, category: &str) -> Result<bool, Refusal> {
+    Ok(definition(shard, category).await?.is_some_and(|it| it.has_bounded_counter()))
 }

@@ -92,7 +92,6 @@ use anabranch_core::refusal::Inactive;
 use anabranch_core::{Refusal, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_raft::Identity;
-use anabranch_views::aggregates::Definitions;
 use anabranch_views::schemas::Schemas;
 use futures_util::stream::BoxStream;
 use tokio::sync::watch;
@@ -147,7 +146,6 @@ struct Inner {
     coordinator: OnceLock<Arc<dyn Coordinate>>,
     kafka_groups: OnceLock<Weak<dyn KafkaGroups>>,
     schemas: Schemas,
-    definitions: Definitions,
     compared: sessions::Compared,
     reports: parking_lot::Mutex<workers::Reports>,
     /// True until the node has written what its restore has left to it.
@@ -187,7 +185,6 @@ impl Gateway {
             coordinator: OnceLock::new(),
             kafka_groups: OnceLock::new(),
             schemas: Schemas::default(),
-            definitions: Definitions::default(),
             compared: Default::default(),
             reports: Default::default(),
             is_restoring: watch::Sender::new(false),

@@ -74,7 +74,7 @@ impl Gateway {
         if !is_spend(append, counter) || has_home(shard, &counter.stream) {
             return false;
         }
-        if !may_move(shard, counter, deadline).await {
+        if !may_move(shard, counter).await {
             return false;
         }
         let mut others = self.others(shard, &gossip, counter, deadline).await;
@@ -138,7 +138,7 @@ impl Gateway {
             return Ok(RightsPassed::default());
         }
         let counter = Counter { stream: stream.as_str().into(), field: field.as_str().into() };
-        if !may_move(shard, &counter, deadline).await {
+        if !may_move(shard, &counter).await {
             return Ok(RightsPassed::default());
         }
         let own = self.identity().region();
@@ -191,8 +191,8 @@ fn has_home(shard: &Shard, stream: &str) -> bool {
 
 /// Returns whether regions may ask each other for rights to a counter, by the newest definition that is
 /// held here.
-async fn may_move(shard: &Shard, counter: &Counter, deadline: Instant) -> bool {
-    let newest = shard.aggregates().newest(category(&counter.stream), deadline).await;
+async fn may_move(shard: &Shard, counter: &Counter) -> bool {
+    let newest = shard.aggregates().newest(category(&counter.stream)).await;
     let keeps = |definition: &Definition| definition.own_rights.contains(&*counter.field);
     newest.is_ok_and(|newest| !newest.is_some_and(|newest| keeps(&newest)))
 }

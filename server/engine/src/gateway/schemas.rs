@@ -28,6 +28,30 @@ fn was_stored(event: &Event) -> bool {
     [ORIGIN_KEY, RECOVERED_KEY].iter().any(|key| event.metadata.contains_key(*key))
 }
 
+/// Returns the definition of a category's aggregates.
+pub(super) async fn definition(
+    shard: &Shard,
+    category: &str,
+) -> Result<Option<Arc<Definition>>, Refusal> {
+    shard.aggregates().newest(category).await.map_err(|error| {
+        let why = anabranch_core::errors::causes(&error);
+        Refusal::no_leader(format!("this node cannot read the definition of {category}: {why}"))
+    })
+}
+
+/// Returns the definitions of those of these categories that refuse bad events.
+async fn strict_definitions(
+    shard: &Shard,
+    categories: &BTreeSet<&str>,
+) -> Result<BTreeMap<String, Arc<Definition>>, Refusal> {
+    let mut found = BTreeMap::new();
+    for &category in categories {
+        let strict = definition(shard, category).await?.filter(|it| it.refuses_bad_events);
+        found.extend(strict.map(|definition| (category.to_owned(), definition)));
+    }
+    Ok(found)
+}
+
 impl Gateway {
     /// Returns the schemas of those of these categories that have one.
     ///
@@ -58,27 +82,6 @@ impl Gateway {
         })
     }
 
-    /// Returns the definitions of those of these categories that refuse bad events.
-    async fn strict_definitions(
-        &self,
-        shard: &Shard,
-        categories: &BTreeSet<&str>,
-    ) -> Result<BTreeMap<String, Arc<Definition>>, Refusal> {
-        let mut found = BTreeMap::new();
-        for &category in categories {
-            let definition = self.inner.definitions.of(&**shard.state(), category).await;
-            let definition = definition.map_err(|error| {
-                let why = anabranch_core::errors::causes(&error);
-                Refusal::no_leader(format!(
-                    "this node cannot read the definition of {category}: {why}"
-                ))
-            })?;
-            let strict = definition.filter(|definition| definition.refuses_bad_events);
-            found.extend(strict.map(|definition| (category.to_owned(), definition)));
-        }
-        Ok(found)
-    }
-
     /// Checks a submission at the leader. A commit, a firing and a retry pass: they were checked when an earlier schema applied.
     pub(super) async fn check_schemas(
         &self,
@@ -106,7 +109,7 @@ impl Gateway {
     ) -> Result<(), Refusal> {
         let runs = events.chunk_by(|one, next| category_of(one) == category_of(next));
         let categories: BTreeSet<_> = runs.map(|run| category_of(&run[0])).collect();
-        let definitions = self.strict_definitions(shard, &categories).await?;
+        let definitions = strict_definitions(shard, &categories).await?;
         let schemas = self.schemas(shard, categories).await?;
         if schemas.is_empty() && definitions.is_empty() {
             return Ok(());

@@ -40,6 +40,11 @@ impl Board<Categories> {
     pub(super) fn building(&self, category: &str) -> Option<Arc<Projection>> {
         self.look(|categories| categories.get(category)?.building.clone())
     }
+    /// Removes the aggregates of a category and returns them. Readers wait for the next ones.
+    pub(super) fn take(&self, category: &str) -> Vec<Arc<Projection>> {
+        let old = self.change(|categories| categories.get_mut(category).map(std::mem::take));
+        old.into_iter().flat_map(|both| [both.serving, both.building]).flatten().collect()
+    }
     /// Removes all aggregates from the board and returns them.
     pub(super) fn clear(&self) -> Vec<Arc<Projection>> {
         // The position goes first: a reader that finds no category then knows that no event was looked at.

@@ -19,6 +19,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::categories::{Categories, Category};
+use super::definitions::rebuilds;
 use super::projection::Projection;
 use super::seen::{Seen, seen};
 use super::walk::{Walk, Walked, earliest};
@@ -295,6 +296,11 @@ impl<V: View> Follower<V> {
                 let category = &definition.category;
                 let version = definition.version;
                 tracing::info!(shard = %self.shard, category, version, "building aggregates for a new definition");
+                if rebuilds(seen) {
+                    // The caches may have the lost events. Without them, the fold fails until the store has their gap.
+                    self.view.store().empty_caches();
+                    self.board.take(category).iter().try_for_each(|old| old.forget())?;
+                }
                 self.put_up(&definition)?;
                 self.show_dropped(category);
             }

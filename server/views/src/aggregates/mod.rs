@@ -14,6 +14,7 @@
 
 mod cache;
 mod categories;
+mod definitions;
 mod error;
 mod feed;
 mod follow;
@@ -32,12 +33,12 @@ mod walk;
 mod without;
 mod writing;
 
+pub use definitions::REBUILD;
 pub use error::AggregateError;
 pub use feed::causes;
 pub use projection::{Page, Parts, Shown, ShownOrdered, Tally};
 pub use residence::Residence;
 pub(crate) use seen::each;
-pub use writing::Definitions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,6 +58,7 @@ use crate::budget::Budget;
 use crate::follow::{PassError, run};
 use crate::read::{NotCovered, View, await_covered, visit};
 use categories::{Categories, Category};
+use definitions::Definitions;
 use follow::Follower;
 use past::Past;
 use projection::Projection;
@@ -98,6 +100,7 @@ pub struct SettledStatus {
 pub struct Aggregates<V> {
     view: Arc<V>,
     board: Arc<Board<Categories>>,
+    definitions: Definitions,
     trying: Arc<Mutex<Option<Trying>>>,
 }
 
@@ -115,37 +118,8 @@ impl<V: View> Aggregates<V> {
         let board = Arc::new(Board::new());
         let applied = view.applied();
         let follower = Follower::open(Arc::clone(&view), shard, states, budget, Arc::clone(&board));
-        (Self { view, board, trying: Arc::default() }, run(follower, applied, stop))
-    }
-
-    /// Returns the newest definition of the category that this node holds, even if it is not served yet.
-    ///
-    /// # Errors
-    /// [`AggregateError::Behind`] at the deadline.
-    pub async fn newest(
-        &self,
-        category: &str,
-        deadline: Instant,
-    ) -> Result<Option<Arc<Definition>>, AggregateError> {
-        let wanted = self.view.region(|region| region.position());
-        let newest = |category: &Category| {
-            let newest = category.building.as_ref().or(category.serving.as_ref());
-            newest.map(|projection| Arc::clone(projection.definition()))
-        };
-        let mut next = self.board.next();
-        loop {
-            let (done, newest) = self.board.look(|categories| {
-                (*next.borrow_and_update(), categories.get(category).and_then(newest))
-            });
-            if done >= Some(wanted) {
-                return Ok(newest);
-            }
-            match timeout_at(deadline, next.changed()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err(AggregateError::Closed),
-                Err(_) => return Err(behind(done, wanted)),
-            }
-        }
+        let (definitions, trying) = Default::default();
+        (Self { view, board, definitions, trying }, run(follower, applied, stop))
     }
 
     /// Gives the aggregates a moment to take in what this node holds.

@@ -215,9 +215,13 @@ impl Settled {
             }
             let Folding { cache, stable, tally, cut, .. } = &mut *folding;
             let take = |held: &mut Held, definition: &Definition, origins: &mut Origins| {
-                deleted.order(&mut held.settled, definition, seen, stable, origins)
+                if held.settled.events() < seen.revision {
+                    deleted.pass_lost(&mut held.settled)?;
+                }
+                let bad = deleted.order(&mut held.settled, definition, seen, stable, origins);
+                Ok::<_, StoreError>(bad)
             };
-            let bad = cache.change(input.stream, input.payload.len(), take)?;
+            let bad = cache.change(input.stream, input.payload.len(), take)??;
             tally.count(seen, bad);
             cut.advance(&input.dot.origin, input.dot.seq);
             if cache.is_full() {
@@ -240,7 +244,7 @@ impl Settled {
         shown: &mut Shown,
     ) -> Result<bool, NotShown> {
         let deleted;
-        let (definition, settled, cut, kept) = {
+        let (definition, mut settled, cut, kept) = {
             let mut folding = self.folding.lock();
             if folding.given_up {
                 return Ok(false);
@@ -263,6 +267,7 @@ impl Settled {
             folding.cache.make_room();
             (definition, settled, folding.cut.clone(), kept)
         };
+        deleted.pass_lost(&mut settled)?;
         let stream = shown.stream.as_str();
         // Read after the settled value, so that the node surely holds every event that is settled.
         let (held, places) = view.region(|region| {

@@ -104,6 +104,7 @@ impl Kept {
         Aggregates {
             view: Arc::clone(&self.site),
             board: Arc::clone(&self.board),
+            definitions: Default::default(),
             trying: Arc::default(),
         }
     }
@@ -322,7 +323,7 @@ async fn a_newer_definition_is_built_while_the_older_one_serves() {
     let serving: Vec<_> = definitions.iter().map(|s| (s.definition.version, s.serving)).collect();
     assert_eq!(serving, [(1, true), (2, false)]);
     assert_eq!(kept.value("file-a"), before, "the older one serves");
-    let newest = kept.aggregates().newest("file", soon()).await.unwrap().unwrap();
+    let newest = kept.aggregates().newest("file").await.unwrap().unwrap();
     assert_eq!(newest.version, 2);
     kept.follower.flush().unwrap();
     kept = kept.restart();
@@ -527,7 +528,7 @@ async fn two_regions_that_define_at_once_end_with_one_definition() {
     kept.iter_mut().for_each(Kept::follow);
     let newest = |kept: &Kept| {
         let aggregates = kept.aggregates();
-        async move { aggregates.newest("file", soon()).await.unwrap().unwrap() }
+        async move { aggregates.newest("file").await.unwrap().unwrap() }
     };
     assert_eq!(newest(&kept[0]).await, newest(&kept[1]).await);
     let values = kept.each_ref().map(|kept| kept.value("file-a"));
@@ -625,8 +626,7 @@ async fn states_on_disk_are_not_served_before_they_are_compared_with_the_log() {
     let late = || Instant::now() + Duration::from_millis(20);
     let error = aggregates.get("file-a", &Context::new(), late()).await.unwrap_err();
     assert!(matches!(error, AggregateError::Behind { done: 0, .. }), "{error}");
-    let error = aggregates.newest("file", late()).await.unwrap_err();
-    assert!(matches!(error, AggregateError::Behind { .. }), "{error}");
+    assert!(aggregates.newest("file").await.unwrap().is_some(), "a writer does not wait");
     again.follower.pass().unwrap();
     assert!(aggregates.get("file-a", &Context::new(), soon()).await.unwrap().events > 0);
 }

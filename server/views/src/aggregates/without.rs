@@ -6,7 +6,7 @@
 //! Events of forgotten subjects are left out in the same way: each destroyed key of the stream adds one to that size.
 //!
 //! A purge keeps the stubs of a category with aggregates. Events that were purged before the first definition leave *holes* in the
-//! revisions. A hole counts like events that are deleted and settled.
+//! revisions, and so do the events of a lost object of the archive. A hole counts like events that are deleted and settled.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -60,7 +60,7 @@ impl<'a, V: View> Without<'a, V> {
 
     /// Returns false if surely no event of the stream is purged.
     pub(super) fn may_have_holes(&self) -> bool {
-        !self.cut.is_empty() && self.view.store().generation() > 0
+        self.view.store().purged_in() > 0
     }
 
     /// Returns the first revision from `revision` on that is not purged. That may be the end of the stream.
@@ -75,6 +75,15 @@ impl<'a, V: View> Without<'a, V> {
         let next =
             self.view.store().read_applied(self.stream, revision, Direction::Forward, 1, 1)?;
         Ok(next.first().map_or(end, |next| next.revision))
+    }
+
+    /// Counts the events that follow a settled state, if they are lost. Those of a stream with deleted events are counted
+    /// by [`ordered`](Self::ordered).
+    pub(super) fn pass_lost(&self, settled: &mut Ordered) -> Result<(), StoreError> {
+        if self.cut.is_empty() {
+            settled.skip(self.after_hole(settled.events())? - settled.events());
+        }
+        Ok(())
     }
 
     /// Returns true if the event was purged after it was read.

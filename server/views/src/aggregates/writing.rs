@@ -1,17 +1,14 @@
-//! Questions that come before a write: where an index of a list is, and if a definition is known, and which one checks
-//! an append.
+//! Questions that come before a write: where an index of a list is, and if a definition is known.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
 use anabranch_base::env::{Awaited, blocking};
-use anabranch_core::aggregate::{Catalog, Definition, Input, State};
+use anabranch_core::Context;
+use anabranch_core::aggregate::{Definition, State};
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
-use anabranch_core::{Context, Origin};
-use anabranch_log::store::{PlacedEvent, StoreError};
-use parking_lot::Mutex;
+use anabranch_log::store::PlacedEvent;
 use tokio::time::{Instant, timeout_at};
 
 use super::past::Past;
@@ -122,62 +119,5 @@ impl<V: View> Aggregates<V> {
                 return Ok(false);
             }
         }
-    }
-}
-
-/// Most categories whose declarations a node keeps for the checks of appends.
-const KEPT_MAX: usize = 1_024;
-
-/// Definitions for the checks of appends. They are read from the log, so that no append waits for the follower.
-#[derive(Default)]
-pub struct Definitions {
-    /// Declarations by their log and stream.
-    kept: Mutex<BTreeMap<(Option<Origin>, String), Read>>,
-}
-
-/// The first events of a stream of definitions.
-#[derive(Clone, Default)]
-struct Read {
-    events: u64,
-    catalog: Arc<Catalog>,
-}
-
-impl Definitions {
-    /// Returns the definition of a category, as this node has applied it.
-    ///
-    /// # Errors
-    /// [`StoreError`] if the log cannot be read.
-    pub async fn of(
-        &self,
-        view: &impl View,
-        category: &str,
-    ) -> Result<Option<Arc<Definition>>, StoreError> {
-        let stream = Definition::stream_of(category);
-        let events = view.region(|region| revisions(region, &stream));
-        if events == 0 {
-            return Ok(None);
-        }
-        let key = (view.region(|region| region.origin().cloned()), stream);
-        let mut read = self.kept.lock().get(&key).cloned().unwrap_or_default();
-        if read.events < events {
-            let (store, stream) = (view.store().clone(), key.1.clone());
-            read = blocking(move || {
-                let catalog = Arc::make_mut(&mut read.catalog);
-                each(&store, &stream, read.events..events, |seen| {
-                    let Input { dot, stamp, stream, kind, payload, .. } = seen.input();
-                    // An event that declares nothing changes nothing.
-                    let _ = catalog.take(dot.clone(), stamp, stream, kind, payload);
-                    true
-                })?;
-                Ok::<_, StoreError>(Read { events, ..read })
-            })
-            .await?;
-            let mut kept = self.kept.lock();
-            if kept.len() >= KEPT_MAX {
-                kept.pop_first();
-            }
-            kept.insert(key, read.clone());
-        }
-        Ok(read.catalog.of(category).cloned())
     }
 }

@@ -234,10 +234,18 @@ async fn no_method_changes_or_shows_the_streams_of_others() {
             untested.remove(&method);
         }
     }
-    assert_eq!(Vec::from_iter(untested), ["eventsappendmany"]);
+    assert_eq!(Vec::from_iter(untested), ["aggregatesoperatemany", "eventsappendmany"]);
     let append = Some(AppendRequest { events: new("wages-1", "Paid"), ..Default::default() });
     let many = Events::new(alice.clone())
         .append_many(stream::iter([AppendManyRequest { append, ..Default::default() }]))
+        .await;
+    assert!(
+        format!("{:?}", many.unwrap().into_inner().message().await).contains("no role of alice")
+    );
+    let operations = Some(PrepareRequest { stream: "wages-1".into(), ..Default::default() });
+    let operate = Some(OperateRequest { operations, ..Default::default() });
+    let many = Aggregates::new(alice.clone())
+        .operate_many(stream::iter([OperateManyRequest { operate, ..Default::default() }]))
         .await;
     assert!(
         format!("{:?}", many.unwrap().into_inner().message().await).contains("no role of alice")

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anabranch_client::event;
+use anabranch_client::{Change, ChangePage, event};
 use anabranch_server::config::Span;
 use futures_util::future::join_all;
 
@@ -118,6 +118,64 @@ async fn a_node_joins_without_it_and_an_operator_gives_its_events_up() {
     assert!(!at(&nodes[0], "read --stream third-1").contains("third!"));
     fill(&nodes[0], &["third"]).await;
     assert_eq!(at(&nodes[0], "read --stream third-1").matches("third-1").count(), 120);
+}
+
+#[tokio::test]
+async fn aggregates_and_their_copies_lose_the_events_that_are_given_up() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    eu.start();
+    let file = dir.path().join("note.toml");
+    let definition = r#"category = "note"
+        version = 1
+        fields = { n = "pn-counter", m = "ordered from 0" }
+        on.Noted = ["n += 1", "m += 1"]"#;
+    std::fs::write(&file, definition).unwrap();
+    eventually("the region serves", || try_at(&eu, "health").is_ok());
+    at(&eu, &format!("aggregate define {}", file.display()));
+    let client = client("eu", &eu);
+    let note = async |streams: &[&str]| {
+        for stream in streams {
+            client.append(*stream, [event("Noted").payload("{}")]).await.unwrap();
+        }
+    };
+    note(&["note-first", "note-gone", "note-half"]).await;
+    fill(&eu, &["first", "second", "third"]).await;
+    note(&["note-half", "note-ends"]).await;
+    fill(&eu, &["fourth", "fifth", "sixth"]).await;
+    note(&["note-ends", "note-last"]).await;
+    fill(&eu, &["seventh", "eighth", "newer", "newest"]).await;
+    eventually("the old events have moved", || has_moved(&eu, "eighth!"));
+    let counts = |page: &ChangePage| {
+        let row = |change: &Change| {
+            let value = &change.aggregate.as_ref()?.value;
+            Some(format!("{} {} {}", change.stream, value["n"], value["m"].get("tentative")?))
+        };
+        Vec::from_iter(page.changes.iter().filter_map(row))
+    };
+    let before = client.changes("note").page().await.unwrap();
+    assert_eq!(counts(&before)[..3], ["note-ends 2 2", "note-first 1 1", "note-gone 1 1"]);
+
+    // The definition is in the first of these objects.
+    for text in ["note-gone", "note-last"] {
+        let lost = object_with(&archive, text);
+        std::fs::remove_file(&lost).unwrap();
+        at(&eu, &format!("archive give-up {} --yes", name_of(&archive, &lost)));
+    }
+    let rest = ["note-ends 1 1", "note-half 1 1"];
+    let after = client.changes("note").after(before.cursor).page().await.unwrap();
+    assert!(after.reset);
+    assert_eq!(counts(&after), rest);
+    assert!(!client.changes("note").after(after.cursor).page().await.unwrap().reset);
+
+    eu.stop();
+    std::fs::remove_dir_all(eu.data().join("states")).unwrap();
+    eu.start();
+    assert_eq!(counts(&client.changes("note").page().await.unwrap()), rest);
+    note(&["note-ends", "note-gone"]).await;
+    let now = counts(&client.changes("note").page().await.unwrap());
+    assert_eq!(now, ["note-ends 2 2", "note-gone 1 1", "note-half 1 1"]);
 }
 
 #[tokio::test]

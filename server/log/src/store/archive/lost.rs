@@ -68,6 +68,12 @@ impl Store {
         entries.into_iter().filter_map(part_at).collect()
     }
 
+    /// Makes all later reads of archived events go to the archive.
+    pub fn empty_caches(&self) {
+        self.shared.live.log.archive().iter().for_each(|archive| archive.forget_parts(|_| true));
+        self.shared.commands.forget(|_| true);
+    }
+
     /// Returns false if surely none of the part's events is purged.
     pub fn may_have_purged(&self, part: &Part) -> bool {
         let held = part.held();

@@ -66,7 +66,7 @@ async fn an_index_refers_to_the_list_that_was_observed() {
     let mut send = async |ms: u64, observed: Option<&Context>, operation: Json| {
         kept.follow();
         let aggregates = kept.aggregates();
-        let newest = aggregates.newest("file", soon()).await.unwrap().unwrap();
+        let newest = aggregates.newest("file").await.unwrap().unwrap();
         let place = move |definition: &Definition, state: &State| {
             let mut placed = operation.clone().into();
             state.place(definition, &mut placed).map(|()| placed.rounded())
@@ -93,7 +93,7 @@ async fn a_trial_looks_at_the_events_of_its_category_only() {
     let mut kept = Kept::new(&sites[0]);
     kept.follow();
     let aggregates = kept.aggregates();
-    let old = aggregates.newest("file", soon()).await.unwrap().unwrap();
+    let old = aggregates.newest("file").await.unwrap().unwrap();
     let mut new = old.to_json();
     new["on"]["*"] = json!(["last = $.missing"]);
     let new = Definition::from_json(&new).unwrap();
