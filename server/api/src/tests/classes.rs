@@ -321,3 +321,26 @@ async fn questions_are_passed_on_once_to_the_leader_which_hears_the_other_region
     drop(busy);
     assert!(follower.get(get()).await.is_ok() && follower.list(list()).await.is_ok());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_home_waits_for_a_session_that_returns_and_is_refused_if_none_does() {
+    let world = World::start().await;
+    let until = async |has_happened: &dyn Fn() -> bool| {
+        let deadline = Instant::now() + SOON;
+        while !has_happened() {
+            assert!(Instant::now() < deadline);
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    until(&|| world.is_connected(EU)).await;
+    [ASIA, US].into_iter().for_each(|other| world.cut(EU, other));
+    until(&|| world.is_alone(EU)).await;
+    let refused = world.declare_home(EU, "bed", "eu").await.unwrap_err();
+    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
+
+    let (declared, ()) = tokio::join!(world.declare_home(EU, "bed", "eu"), async {
+        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        [ASIA, US].into_iter().for_each(|other| world.heal(EU, other));
+    });
+    assert_eq!(declared.unwrap().home, home("eu", 1));
+}

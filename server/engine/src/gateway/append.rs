@@ -10,14 +10,14 @@ use anabranch_core::class::is_of_classes;
 use anabranch_core::event::{Event, Spare};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
-use anabranch_core::sequencer::Submission;
+use anabranch_core::sequencer::{ClassRefused, Submission};
 use anabranch_core::shard::{Destination, destination};
 use anabranch_core::system::SystemStream;
 use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp, timer};
 use anabranch_proto::convert::TRACEPARENT;
 use anabranch_raft::Passage;
 use anabranch_views::read::Target;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::carry::{Fence, HOPS_MAX};
 use super::first_release::later_feature;
@@ -27,13 +27,16 @@ use super::retry::{Sent, take_recovered_ids};
 use super::rights::may_ask;
 use super::validate::check;
 use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects, timers};
-use crate::shard::{self, Shard};
+use crate::shard::{self, Shard, changes_class};
 
 /// Bytes that an append counts as while it waits for other regions.
 const WAITING_BYTES: usize = 4 * 1024;
 
 /// Time to wait before the next attempt while the leader is busy.
 const BUSY_RETRY: Duration = Duration::from_millis(100);
+
+/// Longest time that a new home waits for the sessions with other regions. A short stall ends them, and they return by themselves.
+const SESSIONS_RETURN_WITHIN: Duration = Duration::from_secs(4);
 
 /// An append, as every protocol asks for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -317,12 +320,17 @@ impl Gateway {
         super::counters::mark(shard, &mut append.submission.request.events).await?;
         let owned = self.own_new_group(shard, &mut append.submission, deadline).await?;
         let mut asked = Vec::new();
+        let awaits_sessions = || {
+            let most = SESSIONS_RETURN_WITHIN.min(deadline.saturating_duration_since(began) / 2);
+            began.elapsed() < most
+        };
         loop {
             // The sequencer decides whether the stream is at home here, after it has looked for a retry of
             // what this region wrote itself.
             let is_homed = has_home(shard, &append);
             let may_carry = hops < HOPS_MAX && !call.stays_in_region;
-            let has_more_to_try = (may_carry && is_homed) || may_ask(&append);
+            let has_more_to_try =
+                (may_carry && is_homed) || may_ask(&append) || changes_class(&append.submission);
             let spare = has_more_to_try.then(|| SpareAppend::of(&mut append));
             let fence = match hops {
                 0 => Fence::default(),
@@ -357,6 +365,13 @@ impl Gateway {
                     if !Box::pin(asking).await {
                         return Err(Refusal::RightsShort { counter, wanted, held, asked }.into());
                     }
+                    append = again;
+                }
+                (
+                    AppendError::Refused(Refusal::Class(ClassRefused::Silent { .. })),
+                    Some(again),
+                ) if awaits_sessions() => {
+                    sleep(BUSY_RETRY).await;
                     append = again;
                 }
                 (error, _) => return Err(timers::explain(shard, account, error).await.into()),

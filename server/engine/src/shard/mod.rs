@@ -99,6 +99,7 @@ use tokio::time::Instant;
 
 use inlet::Inlet;
 use lead::Job;
+pub(crate) use lead::changes_class;
 use wishes::Wishes;
 
 /// Handle of one shard. Clones share the shard.
