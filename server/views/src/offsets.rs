@@ -27,8 +27,8 @@ use anabranch_log::derived::states::{CHANGES_MAX, Change, StateError, States};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{BundleSlice, StoreError};
 use bytes::Bytes;
-use parking_lot::RwLock;
 use futures_util::future::BoxFuture;
+use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
 use super::follow::{self, Handler, PASS_EVENTS, Pass, PassError, check_life, work};

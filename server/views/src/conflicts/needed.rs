@@ -4,8 +4,8 @@
 //! conflict keeps all its events, so a search of the purged log finds it unchanged.
 //! The events that are concurrent with those stay too. So each of them had all purged events of its stream before it, and
 //! its revision in its own region can still be worked out. KurrentDB's links need that.
-//! Under a policy that ranks events, an outcome depends on the conflicts before it. There, all events stay back to a
-//! moment without a conflict.
+//! Under a policy that ranks events, an outcome depends on the conflicts before it, and any category can get such a policy
+//! later. So all events stay back to a moment without a conflict.
 //!
 //! A commit of a Kafka producer that is interrupted looks for the records that it has copied. Their stubs stay until it ends.
 
@@ -185,15 +185,14 @@ impl<V: View> Conflicts<V> {
             let find = move |side: &Side| Ok(Rivals::of(side, &horizon, &deleted)?);
             rivals.push(self.read(order, end, deadline, find).await?);
         }
-        let (view, side) = (Arc::clone(&self.view), self.regional.clone());
+        let view = Arc::clone(&self.view);
         blocking(move || {
             let log_topics = view.region(|region| {
                 let homed = region.homes().categories().map(|(name, _)| name.to_owned());
                 homed.filter(|name| log_partitions(region, name).is_some()).collect()
             });
             let mut before_rivals = before_rivals(view.store(), &rivals)?;
-            for (stream, cut) in before_rivals.iter_mut().filter(|(of, _)| side.policy(of).ranks())
-            {
+            for (stream, cut) in &mut before_rivals {
                 *cut = before_conflicts(&*view, stream, cut.clone())?;
             }
             Ok(Needed { rivals, before_rivals, commit: oldest_commit(&*view)?, log_topics })

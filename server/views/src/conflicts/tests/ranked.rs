@@ -82,3 +82,33 @@ async fn a_purge_changes_no_outcome() {
         assert_eq!(checked(&mut Kept::new(site), &events).await, before, "seed {seed}");
     }
 }
+
+#[tokio::test]
+async fn a_policy_that_is_set_after_a_purge_gives_the_same_outcomes() {
+    for seed in 0..24 {
+        let [whole, purged] = [false, true].map(async |purges| {
+            let sites = world(seed, 80);
+            let site = &sites[0];
+            let mut events = known(site);
+            let cut = events[events.len() * 2 / 3].held.clone();
+            events.retain(|event| !cut.covers_dot(&event.dot));
+            let cuts = vec![(Scope::Category("cart".into()), cut)];
+            site.append(
+                2_000,
+                vec![vec![Record::Deleted { not_before: Stamp::ZERO, cuts }.event()]],
+            );
+            settle(&sites, 3_000);
+            if purges {
+                let mut running = Kept::new(site);
+                running.follow();
+                let horizon = site.final_cut();
+                let deleted = site.region(|region| region.retention().deleted().clone());
+                let needed = running.conflicts.needed(&horizon, deleted, soon()).await.unwrap();
+                site.purge_keeping(&horizon, |bundle, event| needed.keeps(bundle, event));
+            }
+            site.append(4_000, vec![vec![policy(&Policy::FirstWriterWins, 1)]]);
+            checked(&mut Kept::new(site), &events).await
+        });
+        assert_eq!(purged.await, whole.await, "seed {seed}");
+    }
+}
