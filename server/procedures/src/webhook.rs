@@ -75,10 +75,16 @@ pub struct Health {
     pub lacks_store: bool,
 }
 
+struct Problem {
+    report: WorkerProblem,
+    /// True if the group shows this failure, so the webhook need not report it.
+    is_recorded: bool,
+}
+
 struct State {
     backoff: Backoff,
     /// Last failure of each event that the backoff remembers.
-    problems: BTreeMap<Dot, WorkerProblem>,
+    problems: BTreeMap<Dot, Problem>,
     /// Reason of the last post that has failed.
     last_reason: String,
     /// Reason why the group hands out nothing.
@@ -95,8 +101,6 @@ pub struct Webhook<T> {
     named: ReportRequest,
     target: T,
     at_once: usize,
-    /// Number of attempts that the group allows.
-    attempts: u32,
     began: Instant,
     state: Mutex<State>,
     gone: Notify,
@@ -130,17 +134,7 @@ impl<T: Target> Webhook<T> {
             is_gone: false,
         });
         let (began, gone) = (Instant::now(), Notify::new());
-        Ok(Self {
-            client,
-            group,
-            named,
-            target,
-            at_once,
-            attempts: settings.attempts,
-            began,
-            state,
-            gone,
-        })
+        Ok(Self { client, group, named, target, at_once, began, state, gone })
     }
 
     /// Returns the present state.
@@ -218,7 +212,9 @@ impl<T: Target> Webhook<T> {
         };
         health.failed += 1;
         last_reason.clone_from(&reason);
-        let is_new = problems.insert(event.dot.clone(), event.problem(&reason)).is_none();
+        let is_recorded = matches!(verdict, Verdict::Retry(None) | Verdict::Park);
+        let problem = Problem { report: event.problem(&reason), is_recorded };
+        let is_new = problems.insert(event.dot.clone(), problem).is_none();
         if cause == Cause::Gone {
             *is_gone = true;
             self.gone.notify_one();
@@ -231,12 +227,9 @@ impl<T: Target> Webhook<T> {
         match verdict {
             Verdict::Done => Outcome::Done,
             Verdict::Retry(Some(delay)) => delivery.retry_after(delay, reason),
-            Verdict::Retry(None) => {
-                if *attempt >= self.attempts {
-                    tell(Notice::Parked { event, reason: &reason });
-                }
-                // The group shows this failure.
-                problems.entry(event.dot.clone()).and_modify(|one| one.reason.clear());
+            Verdict::Retry(None) => Outcome::Retry(reason),
+            Verdict::Park => {
+                tell(Notice::Parked { event, reason: &reason });
                 Outcome::Retry(reason)
             }
             Verdict::Postpone(delay) => delivery.postpone(delay),
@@ -266,7 +259,7 @@ impl<T: Target> Webhook<T> {
         backoff.tidy(now);
         problems.retain(|event, _| backoff.has_failed(event));
         let mut failing = backoff.failing(now).filter_map(|event| problems.get(event));
-        let first = failing.find(|one| !one.reason.is_empty()).cloned();
+        let first = failing.find(|one| !one.is_recorded).map(|one| one.report.clone());
         let problem = match (store_problem.clone(), first) {
             (Some(reason), _) => Some(WorkerProblem { reason, ..WorkerProblem::default() }),
             (None, Some(first)) if backoff.is_outage() => {

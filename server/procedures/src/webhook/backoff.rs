@@ -49,6 +49,8 @@ pub enum Verdict {
     Done,
     /// The group records the failure, which uses up an attempt. Without a delay, the group chooses the pause.
     Retry(Option<Duration>),
+    /// The group records the failure of the last attempt, which parks the event.
+    Park,
     /// It comes again after this time, and keeps its attempt.
     Postpone(Duration),
 }
@@ -187,7 +189,7 @@ impl Backoff {
             // It is parked only if it fails again, after the target has accepted a later post.
             Cause::Unclear if may_count => {
                 if *failing.spared_at.get_or_insert(self.posts) < self.accepted {
-                    return Verdict::Retry(None);
+                    return Verdict::Park;
                 }
                 pause
             }

@@ -44,11 +44,15 @@ impl Group {
                 self.waiting.remove(&seq);
                 let next = match verdict.unwrap_or_else(Verdict::Postpone) {
                     Verdict::Done => continue,
-                    Verdict::Retry(_) if attempt >= self.backoff.attempts => {
+                    Verdict::Park => {
+                        assert_eq!(attempt, self.backoff.attempts);
                         self.parked.push(seq);
                         continue;
                     }
-                    Verdict::Retry(delay) => (attempt + 1, now + delay.unwrap_or(PAUSE_FIRST)),
+                    Verdict::Retry(delay) => {
+                        assert!(attempt < self.backoff.attempts, "the group would park it");
+                        (attempt + 1, now + delay.unwrap_or(PAUSE_FIRST))
+                    }
                     Verdict::Postpone(delay) => (attempt, now + delay),
                 };
                 self.waiting.insert(seq, next);
