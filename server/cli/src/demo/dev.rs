@@ -105,7 +105,7 @@ async fn start(plan: &Plan) -> anyhow::Result<Cluster> {
         );
         Ok(())
     })?;
-    if plan.has_login && !cluster.folder().join(login::PASSWORD).exists() {
+    if plan.has_login {
         login::create_admin(&cluster.endpoints(), cluster.folder()).await?;
     }
     Ok(cluster)

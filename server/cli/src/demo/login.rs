@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anabranch_client::access::{Change, Holder, Rule, Setting};
+use anabranch_proto::v1::access_setting;
 use anyhow::{Context as _, Result};
 
 use super::cluster::Endpoints;
@@ -28,7 +29,7 @@ pub fn secret(file: &Path) -> Result<String> {
     Ok(crate::input::read(file)?.trim().to_owned())
 }
 
-/// Creates the administrator, and waits until all nodes of these regions know it.
+/// Creates the administrator, and waits until all nodes of these regions know it. Does nothing if it exists.
 pub async fn create_admin(regions: &[Endpoints], folder: &Path) -> Result<()> {
     let change = |holder, setting| Change { holder, setting, removed: false };
     let changes = [
@@ -37,6 +38,10 @@ pub async fn create_admin(regions: &[Endpoints], folder: &Path) -> Result<()> {
         change(Holder::User(ADMIN.into()), Setting::Password(secret(&folder.join(PASSWORD))?)),
     ];
     let first = regions[0].client()?;
+    let admin = Some(access_setting::Holder::User(ADMIN.into()));
+    if first.list_access().await?.settings.iter().any(|setting| setting.holder == admin) {
+        return Ok(());
+    }
     first.change_access(changes).await?;
     for region in regions {
         for node in region.clients_of_nodes()? {
