@@ -11,7 +11,7 @@ use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
 use crate::event::Event;
 
-/// Pause between two reports, and the longest wait for an answer.
+/// Pause between two reports.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 
 impl Client {

@@ -35,7 +35,7 @@ def promises(page: str) -> Iterator[str]:
             yield from map(plain, re.findall(r'id="structfield\..*?<code>(.*?)</code>', page))
             yield from map(plain, re.findall(r'id="variant\.[^."]*".*?<h3 class="code-header">(.*?)</h3>', page))
         elif item.startswith("pub trait"):
-            # Programs implement all required methods. One more with a body is no break.
+            # Programs implement all required methods. A new one with a body breaks none of them.
             provided = r"fn [^;{}]*\{ \.\.\. \} "
             yield re.sub(provided, "", item)
             yield from map(str.strip, re.findall(provided, item))

@@ -29,6 +29,17 @@ impl Api {
         read: v1::ReadRequest,
     ) -> Result<bool, Status> {
         let mut cursor = cursor_of(&read)?;
+        let selection = v1::ReadRequest {
+            target: read.target,
+            filter: read.filter,
+            upcast: read.upcast,
+            session_deadline_ms: read.session_deadline_ms,
+            // Frames then have events, and no runs.
+            with_sources: true,
+            ..v1::ReadRequest::default()
+        };
+        let streams = self.spec(selection.clone())?.target.streams();
+        pass.check_some(&Verb::Read.on(streams)).map_err(refusal_status)?;
         let given = cursor.context.given();
         self.gateway.check_installation("cursor", &given).await.map_err(refusal_status)?;
         for shard in self.gateway.shards().iter() {
@@ -38,24 +49,14 @@ impl Api {
             }
         }
         // The region need not hold the events that the reader has had.
-        let session = session_token(read.session_token.clone())?.context;
+        let session = session_token(read.session_token)?.context;
         let open = session.iter().filter(|(origin, seq)| *seq > cursor.context.seq(origin));
         let open: Context = open.map(|(origin, seq)| (origin.clone(), seq)).collect();
         for gone in self.gone_of(&cursor.context, true) {
             cursor = cursor.without(&gone);
         }
-        let read = v1::ReadRequest {
-            target: read.target,
-            filter: read.filter,
-            upcast: read.upcast,
-            session_token: SessionToken { context: open.clone() }.encode(),
-            session_deadline_ms: read.session_deadline_ms,
-            // Frames then have events, and no runs.
-            with_sources: true,
-            ..v1::ReadRequest::default()
-        };
-        let streams = self.spec(read.clone())?.target.streams();
-        pass.check_some(&Verb::Read.on(streams)).map_err(refusal_status)?;
+        let session_token = SessionToken { context: open.clone() }.encode();
+        let read = v1::ReadRequest { session_token, ..selection };
         let mut max_events = FIRST_PAGE;
         while !cursor.context.covers(&open) {
             let from = Some(From::Cursor(cursor.encode()));
@@ -70,7 +71,10 @@ impl Api {
                         return Ok(false);
                     }
                 }
-                cursor = Cursor::decode(frame.cursor).unwrap_or(cursor);
+                if !frame.cursor.is_empty() {
+                    let next = Cursor::decode(frame.cursor);
+                    cursor = next.map_err(|error| Status::internal(error.to_string()))?;
+                }
             }
             if events < max_events {
                 break;

@@ -115,7 +115,7 @@ fn by_id(
     after: &str,
     limit: usize,
 ) -> Result<v1::ListTimersResponse, Status> {
-    // The records with this id are no timer, and sort before all others.
+    // The cancellations of all timers have this id. It sorts before those of the timers.
     let positions = timers::of_stream(&**shard.state(), stream, after.max(timer::ANY), limit);
     let timers = Vec::from_iter(read(shard, &positions)?.iter().map(wire));
     let last = timers.last().filter(|_| positions.len() == limit);
