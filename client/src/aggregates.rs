@@ -26,6 +26,7 @@ use tonic::Code;
 
 pub use changes::{Change, ChangePage, Changes};
 pub use define::{DefineError, Defined, DefinitionReport, DefinitionStatus, Settled};
+pub use exact::ExactAggregate;
 pub use operate::Operate;
 pub(crate) use operate::operate_at;
 pub use operation::Operation;
@@ -36,7 +37,6 @@ pub use watch::Aggregates;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::{Malformed, ReadError};
 use crate::login::Channel;
-use exact::ExactAggregate;
 use field::Field;
 
 /// State of a stream, computed from its events.

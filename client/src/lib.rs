@@ -88,8 +88,8 @@ mod workers;
 pub use aggregates::field::{self, Element, Field};
 pub use aggregates::{
     Aggregate, AggregateRef, Aggregates, Change, ChangePage, Changes, Comparison, DefineError,
-    Defined, DefinitionReport, DefinitionStatus, Operate, Operation, OrderedCounts, OrderedField,
-    OrderedValue, Page, Query, Settled,
+    Defined, DefinitionReport, DefinitionStatus, ExactAggregate, Operate, Operation, OrderedCounts,
+    OrderedField, OrderedValue, Page, Query, Settled,
 };
 pub use anabranch_core::conflict::{ConflictId, Policy, Run, Standing as ConflictStanding};
 pub use anabranch_core::cursor::Cursor;
