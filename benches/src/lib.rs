@@ -22,6 +22,7 @@ pub mod growth;
 pub mod instructions;
 pub mod lag;
 pub mod load;
+pub mod operations;
 pub mod overload;
 pub mod processes;
 pub mod replay;
