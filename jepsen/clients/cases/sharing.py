@@ -71,6 +71,11 @@ class Node(EventsServicer, AggregatesServicer, ClusterServicer, GroupsServicer):
             else:
                 yield events_pb2.AppendManyResponse(number=each.number, appended=appended)
 
+    def OperateMany(self, requests: Iterator[Any], call: Any) -> Iterator[Any]:
+        for each in requests:
+            appended = self.answer("OperateMany", each.operate.operations.stream, each.operate, call)
+            yield events_pb2.AppendManyResponse(number=each.number, appended=appended)
+
     def Prepare(self, request: Any, _: Any) -> Any:
         self.asked.append(("Prepare", request))
         return aggregates_pb2.PrepareResponse(event={"type": "$operations"})
@@ -131,6 +136,12 @@ class SharedAppends(WithNode):
         for answers in [list(self.threads.map(self.append, streams)), asyncio.run(in_tasks())]:
             self.assertEqual([stream for each in answers for stream in each.revisions], streams)
         self.assertEqual(self.node.methods(), ["AppendMany"] * 40)
+
+    def test_operations_are_shared(self) -> None:
+        self.operate("first")
+        self.keep_busy(self.operate)
+        self.assertEqual(self.operate("cart-1").revisions, {"cart-1": 0})
+        self.assertEqual(self.node.methods(), ["OperateMany"])
 
     def test_a_refusal_is_a_refusal_and_the_next_append_goes_alone(self) -> None:
         self.keep_busy(self.append)
@@ -195,6 +206,14 @@ class Operations(WithNode):
         self.operate("cart-1", retry_elsewhere=True)
         self.client.operate("cart-1", [{"field": "items", "do": "insert", "value": 1}])
         self.assertEqual(self.node.methods(), ["Prepare", "Append"] * 5)
+
+    def test_two_calls_with_fallback_regions(self) -> None:
+        fallback = {"us": self.endpoints}
+        client = Client(self.endpoints, region="eu", fallback_regions=fallback, timeout=SOON, attempt_timeout=SOON)
+        self.addCleanup(client.close)
+        for _ in range(2):
+            client.operate("cart-1", INCREMENT)
+        self.assertEqual(self.node.methods(), ["Prepare", "Append"] * 2)
 
     def test_a_subclass_sees_the_event(self) -> None:
         types = []

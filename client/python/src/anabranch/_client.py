@@ -477,7 +477,9 @@ class Client:
         operations = list(operations)
         # A subclass or a mock that replaces one of the two steps must see it.
         is_plain = [getattr(each, "__func__", None) for each in (self.prepare, self.append)] == _STEPS_OF_OPERATE
-        fits = is_plain and observed == b"" and fit_one_call(operations, options)
+        # With fallback regions, `prepare` finds a region that works, so that the write is not in doubt in a failed one.
+        has_one_region = len(self._calls.regions.all) == 1
+        fits = is_plain and has_one_region and observed == b"" and fit_one_call(operations, options)
         if fits and self._one_call.is_known:
             return await nested(self.append, Operations(stream, _texts_of(operations)), **options)
         prepared = await nested(self.prepare, stream, operations, observed=observed)

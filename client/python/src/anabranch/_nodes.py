@@ -9,6 +9,7 @@ import grpc
 
 from ._shared import Shared
 from ._types import Login, Tls, _Password
+from .v1.aggregates_pb2 import OperateManyRequest
 from .v1.aggregates_pb2_grpc import AggregatesStub
 from .v1.classes_pb2_grpc import ClassesStub
 from .v1.cluster_pb2_grpc import ClusterStub
@@ -60,6 +61,9 @@ class Node:
         self.retention = RetentionStub(self.channel)
         self.workers = WorkersStub(self.channel)
         self.events.Append = Shared(self.events.Append, self.events.AppendMany, lambda one: AppendManyRequest(append=one))
+        self.aggregates.Operate = Shared(
+            self.aggregates.Operate, self.aggregates.OperateMany, lambda one: OperateManyRequest(operate=one)
+        )
         stubs = [each for each in vars(self).values() if each is not self.channel]
         # gRPC's own credentials for calls would start a thread for each call.
         for stub in stubs if login else ():

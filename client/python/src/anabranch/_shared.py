@@ -1,4 +1,4 @@
-"""Appends that run at the same time share calls of `AppendMany`, which cost less than a call each.
+"""Appends that run at the same time share calls of `AppendMany` or `OperateMany`, which cost less than a call each.
 
 An append is shared only while the node's last answer was a success. So errors of connecting, of logging in and of
 overload reach the next appends in calls of their own, where they are refusals.

@@ -1,4 +1,4 @@
-"""One call of `AppendMany`.
+"""One call of `AppendMany` or `OperateMany`.
 
 It takes appends only for a moment, and ends once all are answered. So its own time limit serves for all of them, its
 log-in is fresh, and nothing keeps running in an idle process, which may fork.
