@@ -102,8 +102,8 @@ bench:
 # Compares other stores with Anabranch, by turns, in benches/compare.md and benches/kafka.md. Takes about 30 minutes.
 compare:
     benches/peers.sh
-    cargo run --release -p anabranch-bench -- compare --out benches/compare.md
-    cargo build --release -p anabranch-cli
+    cargo build --release -p anabranch-cli -p anabranch-bench
+    target/release/anabranch-bench compare --out benches/compare.md
     benches/kafka/compare.py --out benches/kafka.md
 
 # Installs the Python and TypeScript packages, and tests them against nodes of their own.
