@@ -10,6 +10,7 @@ import type { AppendResponse__Output as Answer } from "./generated/anabranch/v1/
 import type { NumberedAppend as Numbered } from "./generated/NumberedAppend.js";
 import { Events, type Method, NumberedAppend, type OnStart, STATUS_DETAILS, unary } from "./rpc.js";
 import type { Login } from "./types.js";
+import { TIMER_MS_MAX } from "./watchdog.js";
 
 /** Time without appends after which the shared call ends. Until then, it keeps the process alive. */
 const IDLE_MS = 50;
@@ -17,7 +18,6 @@ const IDLE_MS = 50;
 const USED_FOR_MS = 10_000;
 /** Largest append in a shared call. A larger one would delay the others, and end them all if it broke the node's limit. */
 const BYTES_MAX = 32 * 1024;
-const TIMER_MS_MAX = 2 ** 31 - 1;
 /** Codes after which the node may take no more appends from the shared call. */
 const ENDING = [Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.UNAUTHENTICATED];
 

@@ -8,6 +8,7 @@ import type { Tables } from "./projection-copy.js";
 import { decoded, FORGOTTEN, type Place, Rows, successorOf } from "./projection-rows.js";
 import { Events } from "./rpc.js";
 import type { Selection } from "./types.js";
+import { TIMER_MS_MAX } from "./watchdog.js";
 
 /** Function that tells if a cursor has all events of the client's session. */
 export type Includes = (client: Client, cursor: Buffer) => Promise<boolean>;
@@ -19,7 +20,6 @@ const FIRST_LOOK_WITHIN_MS = 500;
 const PAUSE_MS_MAX = 200;
 /** Longest pause that a commit ends. A projection that is far behind would otherwise get a look after each batch. */
 const WOKEN_PAUSE_MS_MAX = 32;
-const TIMER_MS_MAX = 2 ** 31 - 1;
 
 /** Returns a client with its own session, whose calls soon stop trying. */
 export function impatient(client: Client, token?: Uint8Array, timeoutMs = ASK_WITHIN_MS): Client {

@@ -6,7 +6,7 @@ const QUIET_MS_MIN = 1200;
 /** Least time that a probe has. */
 const PROBE_MS_MIN = 1000;
 /** Longest time of a timer. */
-const TIMER_MS_MAX = 2 ** 31 - 1;
+export const TIMER_MS_MAX = 2 ** 31 - 1;
 /** It needs no log-in and no disk, so a busy node answers it too. */
 const HEALTH_CHECK = "/grpc.health.v1.Health/Check";
 
