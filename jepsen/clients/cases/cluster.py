@@ -30,9 +30,9 @@ def succeeds(*args):
 class Cluster(Regions):
     """Region eu with three nodes, TLS and access control, and region us with one node."""
 
-    def __init__(self, port):
+    def __init__(self, port, folder="."):
         issuer = 'issuer = "https://login.example", audience = "anabranch", keys-file = "jwks.json", roles-claim = "roles"'
-        super().__init__("cases", port, sizes={"eu": 3, "us": 1}, settings=f"access.issuers.corp = {{{issuer}}}", folder=".")
+        super().__init__("cases", port, sizes={"eu": 3, "us": 1}, settings=f"access.issuers.corp = {{{issuer}}}", folder=folder)
         self.relay = Relay()
         self.endpoints = {
             "eu": [f"https://localhost:{each}" for each in self.ports["eu"]],
@@ -42,10 +42,10 @@ class Cluster(Regions):
         }
         # The region's certificate may do everything.
         for end in [".pem", "-key.pem"]:
-            shutil.copy(f"eu{end}", f"app{end}")
+            shutil.copy(self.folder / f"eu{end}", self.folder / f"app{end}")
         for name in ["jwks.json", "alice.jwt"]:
-            shutil.copy(Path(__file__).parents[3] / "server/login/testdata" / name, name)
-        assert succeeds("certs", "init", "other", "--regions", "eu")
+            shutil.copy(Path(__file__).parents[3] / "server/login/testdata" / name, self.folder)
+        assert succeeds("certs", "init", self.folder / "other", "--regions", "eu")
 
     def settings_of(self, region: str) -> str:
         return "tls.api = true\ntls.client-certificates = true" if region == "eu" else "access.enabled = false"
@@ -53,7 +53,7 @@ class Cluster(Regions):
     def endpoint_flags(self, region: str, ports: list[int]) -> list[str]:
         if region != "eu":
             return super().endpoint_flags(region, ports)
-        files = ["--ca", "ca.pem", "--cert", "app.pem", "--key", "app-key.pem"]
+        files = [f"--ca={self.folder}/ca.pem", f"--cert={self.folder}/app.pem", f"--key={self.folder}/app-key.pem"]
         return ["--endpoint", ",".join(f"https://localhost:{port}" for port in ports), *files]
 
 
