@@ -1,0 +1,162 @@
+// Appends each event exactly once, despite other writers, restarts and partitions.
+//
+// This is the code of docs/develop/appending.md.
+// It needs a new `anabranch dev --regions 3`, and the variables that this command prints.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"slices"
+	"time"
+
+	"anabranch.example/anabranch"
+)
+
+func main() {
+	// [block]
+	ctx := context.Background()
+	client, err := anabranch.New(anabranch.Config{Endpoints: []string{os.Getenv("EU")}})
+	check(err) // ends the program after an error
+	defer client.Close()
+	// [end]
+	appendABatch(ctx, client)
+	expectARevision(ctx, client)
+	readDecideAppend(ctx, client)
+	repeatAfterARestart(ctx, client)
+	waitForMoreRegions(ctx, client)
+	retryAnUnknownOutcome(ctx, client)
+	appendDuringAPartition(ctx, client)
+}
+
+func appendABatch(ctx context.Context, client *anabranch.Client) {
+	// [block]
+	total := map[string]int{"total": 30}
+	appended, err := client.Append(ctx, []anabranch.NewEvent{
+		{Stream: "order-7", Type: "Placed", Data: total},
+		{Stream: "order-7", Type: "Confirmed"},
+		{Stream: "invoice-7", Type: "Issued", Data: total},
+	}, nil)
+	check(err)
+	fmt.Println("order-7 is at revision", appended.Revisions["order-7"])
+	// [end]
+}
+
+func expectARevision(ctx context.Context, client *anabranch.Client) {
+	// [block]
+	cancelled := []anabranch.NewEvent{{Stream: "order-7", Type: "Cancelled"}}
+	expect := map[string]anabranch.Expected{"order-7": anabranch.Revision(0)}
+	_, err := client.Append(ctx, cancelled, &anabranch.AppendOptions{Expect: expect})
+	if errors.Is(err, anabranch.ErrConflict) {
+		fmt.Println("order-7 has changed, and nothing was written")
+	} else {
+		check(err)
+	}
+	// [end]
+}
+
+func readDecideAppend(ctx context.Context, client *anabranch.Client) {
+	// [block]
+	ship := func(history []anabranch.Event) ([]anabranch.NewEvent, error) {
+		if slices.ContainsFunc(history, func(each anabranch.Event) bool { return each.Type == "Shipped" }) {
+			return nil, nil
+		}
+		return []anabranch.NewEvent{{Stream: "order-7", Type: "Shipped"}}, nil
+	}
+	for range 2 {
+		shipped, err := client.Update(ctx, anabranch.Stream("order-7"), ship, nil)
+		check(err)
+		if shipped != nil {
+			fmt.Println("shipped")
+		} else {
+			fmt.Println("nothing to do")
+		}
+	}
+	// [end]
+}
+
+func repeatAfterARestart(ctx context.Context, client *anabranch.Client) {
+	// [block]
+	// The id is stored with the work. A UUID fits.
+	id := [16]byte{0x6f, 0x1c, 0x2a, 0x9e, 0x3b, 0x7d, 0x4c, 0x58, 0x9a, 0x10, 0x5e, 0x2f, 0x8d, 0x4b, 0x7c, 0x01}
+	for range []string{"before the crash", "after the restart"} {
+		payment := []anabranch.NewEvent{{Stream: "order-7", Type: "Paid", ID: id}}
+		paid, err := client.Append(ctx, payment, &anabranch.AppendOptions{FirstSentAgo: time.Minute})
+		check(err)
+		if paid.Repeated {
+			fmt.Println("written earlier")
+		} else {
+			fmt.Println("written now")
+		}
+	}
+	// [end]
+}
+
+func waitForMoreRegions(ctx context.Context, client *anabranch.Client) {
+	// [block]
+	refund := []anabranch.NewEvent{{Stream: "order-7", Type: "Refunded"}}
+	_, err := client.Append(ctx, refund, &anabranch.AppendOptions{Regions: 2, RegionsWithin: 5 * time.Second})
+	check(err)
+	fmt.Println("the refund survives the loss of a region")
+	// [end]
+}
+
+func retryAnUnknownOutcome(ctx context.Context, client *anabranch.Client) {
+	// [block]
+	receipt := []anabranch.NewEvent{{Stream: "receipt-7", Type: "Sent"}}
+	hurried, cancel := context.WithTimeout(ctx, time.Millisecond)
+	defer cancel()
+	_, err := client.Append(hurried, receipt, nil)
+	if errors.Is(err, anabranch.ErrUnavailable) {
+		_, err = client.Append(ctx, receipt, nil) // nothing was written
+	} else if unknown, ok := errors.AsType[*anabranch.UnknownError](err); ok && unknown.Key != nil {
+		_, err = client.Retry(ctx, unknown.Key)
+	}
+	check(err)
+	receipts, _, err := client.ReadWithCursor(ctx, anabranch.Stream("receipt-7"), nil)
+	check(err)
+	fmt.Println("receipts:", len(receipts))
+	// [end]
+}
+
+func appendDuringAPartition(ctx context.Context, client *anabranch.Client) {
+	// [block]
+	asia, err := anabranch.New(anabranch.Config{Endpoints: []string{os.Getenv("ASIA")}})
+	check(err)
+	defer asia.Close()
+	cli("dev", "cut", "asia")
+	redeemed := []anabranch.NewEvent{{Stream: "coupon-7", Type: "Redeemed"}}
+	isNew := map[string]anabranch.Expected{"coupon-7": anabranch.NoStream()}
+	_, err = client.Append(ctx, redeemed, &anabranch.AppendOptions{Expect: isNew})
+	check(err)
+	_, err = asia.Append(ctx, redeemed, &anabranch.AppendOptions{Expect: isNew, Regions: 2, RegionsWithin: time.Second / 2})
+	if short, ok := errors.AsType[*anabranch.RegionsShortError](err); ok {
+		fmt.Println("written, in", short.Appended.Regions, "region so far")
+	} else {
+		check(err)
+	}
+	cli("dev", "heal")
+	cli("verify", "--wait", "60")
+	for each, err := range client.Read(ctx, anabranch.Stream("coupon-7"), nil) {
+		check(err)
+		fmt.Println(each.Type, "in", each.Dot.Origin.Region)
+	}
+	// [end]
+}
+
+// cli runs a command of `anabranch`, and hides its output.
+func cli(words ...string) {
+	command := exec.Command("anabranch", words...)
+	command.Stderr = os.Stderr
+	check(command.Run())
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
