@@ -500,10 +500,12 @@ impl Importer {
     }
 
     /// Returns true if [`Region::admits`] the origin, and no other incarnation of that region is
-    /// known here.
+    /// known here, or to the witnesses of a guest.
     fn admits(&self, region: &Region, origin: &Origin) -> bool {
         let other_life = |known: &Origin| known.region == origin.region && known != origin;
-        region.admits(origin) && !self.lives().any(other_life)
+        region.admits(origin)
+            && !self.lives().any(other_life)
+            && !self.doubts_founder(region, origin)
     }
 
     /// Returns the newest digest of every other region. It may be newer than the one in the log.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::witnesses::{Doubt, Witnesses};
+use super::witnesses::{Doubt, Witnesses, is_of_founder};
 use super::{Held, Importer};
 use crate::bundle::{Bundle, Chain};
 use crate::context::Context;
@@ -106,9 +106,28 @@ impl Importer {
         }
     }
 
+    /// Returns true if a log that began as a guest must not take this log of a founder yet.
+    ///
+    /// No vote names such a log, and a founder that starts with empty disks makes a second one. The members refuse that.
+    /// A guest that took it could never take the true one.
+    pub(super) fn doubts_founder(&self, region: &Region, origin: &Origin) -> bool {
+        self.checks(region).is_some_and(|checks| {
+            is_of_founder(origin)
+                && region.origin().is_some_and(|own| own.incarnation.is_of_guest())
+                && !region.signs_for(origin)
+                && region.head(origin).seq == Seq(0)
+                && !region.peers().any(|word| word.origin == *origin)
+                && !checks.vouched.iter().any(|(vouched, _)| *vouched == origin.region)
+                && checks.witnesses.doubt_founder(origin)
+        })
+    }
+
     /// Returns true if a digest from `via` has news of another log, whose key is not known at first hand.
     pub fn needs_witnesses(&self, region: &Region, via: &RegionName, digest: &Digest) -> bool {
         let Some(checks) = self.checks(region) else { return false };
+        if region.admits(&digest.origin) && self.doubts_founder(region, &digest.origin) {
+            return true;
+        }
         if digest.origin.region != *via {
             return region.admits(&digest.origin)
                 && checks.key_of(region, &digest.origin).is_none();

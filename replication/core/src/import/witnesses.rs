@@ -65,15 +65,15 @@ impl Testimony {
     /// Returns true if the witness would know this log, were it a part of the installation. No vote names the log of a
     /// founder or of a restorer, so a relay could invent one.
     fn denies(&self, origin: &Origin) -> bool {
-        let is_first = |log: &Origin| {
-            log.region == origin.region
-                && !log.incarnation.is_of_guest()
-                && !log.incarnation.is_of_restorer()
-        };
-        let has_rival = is_first(origin) && self.keys.keys().any(is_first);
+        let is_rival = |log: &Origin| log.region == origin.region && is_of_founder(log);
+        let has_rival = is_of_founder(origin) && self.keys.keys().any(is_rival);
         !self.keys.contains_key(origin)
             && (has_rival || (origin.incarnation.is_of_restorer() && !self.members.is_empty()))
     }
+}
+
+pub(super) fn is_of_founder(log: &Origin) -> bool {
+    !log.incarnation.is_of_guest() && !log.incarnation.is_of_restorer()
 }
 
 /// Reason why the witnesses do not settle the key of an origin.
@@ -128,6 +128,15 @@ impl Witnesses {
         let votes = |key: &Key| keys.iter().filter(|other| *other == key).count();
         let most = keys.iter().find(|key| 2 * votes(key) > keys.len() + denials);
         most.map(|key| Some(*key)).ok_or(Doubt::Disputed)
+    }
+
+    /// Returns true until the witnesses have answered, and while they know the region of a founder only by another log.
+    pub(super) fn doubt_founder(&self, origin: &Origin) -> bool {
+        let others = self.answers.iter().filter(|(witness, _)| **witness != origin.region);
+        let others = others.filter_map(|(_, answer)| answer.as_ref());
+        self.answers.is_empty()
+            || (others.clone().any(|one| one.denies(origin))
+                && !others.clone().any(|one| one.keys.contains_key(origin)))
     }
 
     /// Returns true if an origin needs a further witness. A region needs none for its own earlier logs.

@@ -104,6 +104,30 @@ fn a_relay_cannot_invent_the_log_of_a_founder_or_a_restorer() {
 }
 
 #[test]
+fn a_guest_does_not_take_the_log_of_a_founder_that_has_started_with_empty_disks() {
+    let stray = life("us", 99);
+    let bundle = signer("us").bundle(Author::new(stray.clone()).one(at(1)));
+    let word = Digest::new(stray.clone(), at(1), [(stray.clone(), Seq(1))].into_iter().collect());
+    let mut eu = told([]);
+    accept(&mut eu.region, &Command::Renew { incarnation: Incarnation::of_guest(1) });
+    let mut witnesses = Witnesses::default();
+    for answer in [None, Some(("asia", truth())), Some(("us", says(stray.clone(), Some("us"))))] {
+        answer.into_iter().for_each(|(witness, says)| witnesses.hear(name(witness), says));
+        eu.importer.hear_witnesses(witnesses.clone());
+        assert!(eu.importer.needs_witnesses(&eu.region, &name("us"), &word));
+        eu.hear("us", word.clone()).unwrap();
+        assert_eq!(eu.importer.heard().count(), 0);
+        assert_eq!(
+            eu.offer("us", &bundle),
+            Offered::Held(Held::NotMember { origin: stray.clone() })
+        );
+    }
+    witnesses.hear(name("africa"), truth());
+    eu.importer.hear_witnesses(witnesses);
+    assert_eq!(eu.offer("asia", &history(&["true"])[0]), Offered::Queued);
+}
+
+#[test]
 fn compacted_events_need_a_second_member_if_there_is_one() {
     let bundles = [compacted(&history(&["true"])[0])];
     let mut eu = told([truth(), truth()]);
