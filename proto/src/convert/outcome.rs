@@ -13,6 +13,8 @@ pub const TRACEPARENT: &str = "traceparent";
 pub const REGION: &str = "anabranch-region";
 /// Metadata key of requests whose caller can ask another region. A sealed region refuses them.
 pub const FALLBACK: &str = "anabranch-fallback";
+/// Metadata key of reads that must see everything that their region has acknowledged.
+pub const LINEARIZABLE: &str = "anabranch-linearizable";
 
 impl From<&Status> for Failed {
     fn from(status: &Status) -> Self {

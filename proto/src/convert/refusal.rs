@@ -43,13 +43,23 @@ impl From<Reason> for v1::Refusal {
     }
 }
 
+/// Trailer that tells a retry policy of gRPC how long to wait (gRFC A6).
+const PUSHBACK: &str = "grpc-retry-pushback-ms";
+
 /// Returns a status that carries the refusal as a detail.
 pub fn refused(code: Code, message: impl Into<String>, refusal: impl Into<v1::Refusal>) -> Status {
     let message = message.into();
-    let value = refusal.into().encode_to_vec();
+    let refusal: v1::Refusal = refusal.into();
+    let value = refusal.encode_to_vec();
     let detail = prost_types::Any { type_url: REFUSAL_TYPE_URL.to_owned(), value };
     let rich = RpcStatus { code: code as i32, message: message.clone(), details: vec![detail] };
-    Status::with_details(code, message, rich.encode_to_vec().into())
+    let mut status = Status::with_details(code, message, rich.encode_to_vec().into());
+    if let Some(Reason::Overload(overload)) = refusal.reason
+        && overload.retry_after_ms > 0
+    {
+        status.metadata_mut().insert(PUSHBACK, overload.retry_after_ms.into());
+    }
+    status
 }
 
 /// Returns the refusal that a status carries, if there is one.

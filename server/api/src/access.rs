@@ -27,8 +27,9 @@ const NODES_WITHIN: Duration = Duration::from_secs(1);
 impl Access for Api {
     async fn change(
         &self,
-        request: Request<v1::ChangeAccessRequest>,
+        mut request: Request<v1::ChangeAccessRequest>,
     ) -> Result<Response<v1::ChangeAccessResponse>, Status> {
+        super::retried::admit(&mut request)?;
         let call = self.call_of(&request);
         call.pass.check(&Rule::ADMINISTER).map_err(refusal_status)?;
         let v1::ChangeAccessRequest { changes, session_token, id, first_sent_ms_ago } =

@@ -23,8 +23,9 @@ use super::aggregates::Insertions;
 impl Api {
     pub(super) async fn handle_append(
         &self,
-        request: Request<v1::AppendRequest>,
+        mut request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
+        super::retried::admit(&mut request)?;
         let call = self.call_of_append(&request);
         let response =
             self.append(call, traceparent(request.metadata()), request.into_inner()).await?;

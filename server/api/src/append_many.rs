@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::Api;
 use super::malformed::in_words_of_ours;
+use super::retried::{Keyed, Retry, in_doubt};
 
 /// Answers on their way to a caller.
 pub(super) type Answers = BoxStream<'static, Result<v1::AppendManyResponse, Status>>;
@@ -24,6 +25,7 @@ pub(super) trait Numbered: Send + 'static {
     /// Method that it is counted as.
     const METHOD: Method;
     fn number(&self) -> u64;
+    fn message(&mut self) -> Option<&mut impl Keyed>;
     fn append(
         self,
         api: &Api,
@@ -36,6 +38,9 @@ impl Numbered for v1::AppendManyRequest {
     fn number(&self) -> u64 {
         self.number
     }
+    fn message(&mut self) -> Option<&mut impl Keyed> {
+        self.append.as_mut()
+    }
     async fn append(self, api: &Api, pass: Arc<Pass>) -> Result<v1::AppendResponse, Status> {
         let call = Call::new(pass, wire::duration(self.within_ms.into()));
         Ok(api.append(call, None, required("append", self.append)?).await?)
@@ -46,6 +51,9 @@ impl Numbered for v1::OperateManyRequest {
     const METHOD: Method = Method::OPERATE;
     fn number(&self) -> u64 {
         self.number
+    }
+    fn message(&mut self) -> Option<&mut impl Keyed> {
+        self.operate.as_mut()
     }
     async fn append(self, api: &Api, pass: Arc<Pass>) -> Result<v1::AppendResponse, Status> {
         let mut request = Request::new(required("operate", self.operate)?);
@@ -61,6 +69,8 @@ impl Numbered for v1::OperateManyRequest {
 struct Many<T> {
     api: Api,
     pass: Arc<Pass>,
+    /// Set if gRPC has begun the call again. Any of its requests may then have been sent before.
+    retry: Option<Retry>,
     /// Requests of the caller; `None` once no more are taken.
     asked: Option<Streaming<T>>,
     working: FuturesUnordered<BoxFuture<'static, v1::AppendManyResponse>>,
@@ -74,7 +84,8 @@ impl Api {
         let over = self.clone().over().boxed();
         let api = self.clone();
         let working = FuturesUnordered::new();
-        let many = Many { api, pass, asked: Some(request.into_inner()), working, over };
+        let retry = Retry::of(request.metadata());
+        let many = Many { api, pass, retry, asked: Some(request.into_inner()), working, over };
         unfold(many, |mut many| async {
             let answer = many.next().await?;
             Some((answer, many))
@@ -82,10 +93,20 @@ impl Api {
         .boxed()
     }
 
-    async fn append_one<T: Numbered>(self, pass: Arc<Pass>, asked: T) -> v1::AppendManyResponse {
+    async fn append_one<T: Numbered>(
+        self,
+        pass: Arc<Pass>,
+        retry: Option<Retry>,
+        mut asked: T,
+    ) -> v1::AppendManyResponse {
         let counted = Counted::begin(self.admission(), T::METHOD);
         let number = asked.number();
-        let result = asked.append(&self, pass).await;
+        let admitted = retry.zip(asked.message()).map(|(retry, message)| retry.admit(message));
+        let result = match admitted {
+            Some(Err(status)) => Err(status),
+            _ => asked.append(&self, pass).await,
+        };
+        let result = if retry.is_some() { result.map_err(in_doubt) } else { result };
         counted.end(result.as_ref().err());
         let outcome = match result {
             Ok(response) => Outcome::Appended(response),
@@ -111,11 +132,13 @@ impl<T: Numbered> Many<T> {
                     Ok(Some(asked)) => {
                         if let Err(over) = self.api.gateway.renew(&mut self.pass) {
                             self.asked = None;
-                            let outcome = Some(Outcome::Failed((&refusal_status(over)).into()));
+                            let over = refusal_status(over);
+                            let over = if self.retry.is_some() { in_doubt(over) } else { over };
+                            let outcome = Some(Outcome::Failed((&over).into()));
                             return Some(Ok(v1::AppendManyResponse { number: asked.number(), outcome }));
                         }
                         let pass = Arc::clone(&self.pass);
-                        self.working.push(self.api.clone().append_one(pass, asked).boxed());
+                        self.working.push(self.api.clone().append_one(pass, self.retry, asked).boxed());
                     }
                     Ok(None) => self.asked = None,
                     Err(status) => {

@@ -94,8 +94,9 @@ impl Groups for Api {
 
     async fn change(
         &self,
-        request: Request<v1::ChangeGroupRequest>,
+        mut request: Request<v1::ChangeGroupRequest>,
     ) -> Result<Response<v1::GroupChanged>, Status> {
+        super::retried::admit(&mut request)?;
         let call = &self.call_of(&request);
         let v1::ChangeGroupRequest { group: name, change, session_token, id, first_sent_ms_ago } =
             request.get_ref();

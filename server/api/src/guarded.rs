@@ -9,19 +9,21 @@ use anabranch_base::env::Remote;
 use anabranch_core::Refusal;
 use anabranch_engine::gateway::forward::{FORWARDED, HOPS, ON_BEHALF};
 use anabranch_engine::gateway::{Credentials, Gateway, Pass, Taken};
-use anabranch_proto::convert::{FALLBACK, refusal_status};
+use anabranch_proto::convert::{FALLBACK, LINEARIZABLE, refusal_status};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt, stream};
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyStream, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
+use tonic::metadata::MetadataMap;
 use tower::Service;
 
-use super::Api;
 use super::elsewhere::METHODS;
+use super::linearizable::await_acknowledged;
+use super::{Api, retried};
 
 /// Beginnings of the paths that need no log-in. They tell nothing about the data.
 const PUBLIC: [&str; 2] = ["/grpc.health.", "/grpc.reflection."];
@@ -60,8 +62,9 @@ where
         }
         // The service that is ready goes with the call.
         let Self { mut inner, gateway } = std::mem::replace(self, self.clone());
-        async move {
-            let has_fallback = request.headers().contains_key(FALLBACK);
+        let is_retry = retried::is_retried_write(&request);
+        let answer = async move {
+            let has_fallback = is_on(&request, FALLBACK);
             let path = request.uri().path();
             if let Err(status) = super::withheld::check(&gateway, path, has_fallback).await {
                 return Ok(status.into_http());
@@ -73,6 +76,16 @@ where
                 Ok(pass) => pass,
                 Err(refusal) => return Ok(refusal_status(refusal).into_http()),
             };
+            if is_on(&request, LINEARIZABLE) {
+                let metadata = MetadataMap::from_headers(request.headers().clone());
+                if let Err(status) = await_acknowledged(&gateway, metadata).await {
+                    return Ok(status.into_http());
+                }
+                // The node may have applied a change of the permissions meanwhile.
+                if let Err(refusal) = gateway.renew(&mut pass) {
+                    return Ok(refusal_status(refusal).into_http());
+                }
+            }
             request.extensions_mut().insert(Arc::clone(&pass));
             if pass.permissions().is_none() || SHARED.contains(&request.uri().path()) {
                 return inner.call(request).await;
@@ -84,9 +97,17 @@ where
             let still_allowed =
                 if only_reads { check_unchanged(&gateway, &mut pass) } else { Ok(()) };
             Ok(still_allowed.map_or_else(Status::into_http, |()| answer))
-        }
-        .boxed()
+        };
+        if is_retry { answer.map_ok(retried::answer_in_doubt).boxed() } else { answer.boxed() }
     }
+}
+
+/// Returns true if a header turns its option on. Generated clients send `false` for one that is off.
+fn is_on(request: &Request<Body>, header: &str) -> bool {
+    request
+        .headers()
+        .get(header)
+        .is_some_and(|value| !value.as_bytes().eq_ignore_ascii_case(b"false"))
 }
 
 /// Lets a request fail if the pass has changed by its end. Otherwise a caller could log in now, and send the request days later.

@@ -13,6 +13,7 @@ mod rights;
 mod roaming;
 mod served;
 mod streams;
+mod stubs;
 
 use std::io::Error;
 use std::time::Duration;

@@ -28,8 +28,9 @@ const DECIDE_WITHIN: Duration = Duration::from_secs(2);
 impl Transactions for Api {
     async fn prepare(
         &self,
-        request: Request<v1::PrepareTransactionRequest>,
+        mut request: Request<v1::PrepareTransactionRequest>,
     ) -> Result<Response<v1::PrepareTransactionResponse>, Status> {
+        super::retried::admit(&mut request)?;
         let call = self.call_of(&request);
         let v1::PrepareTransactionRequest {
             name,
