@@ -125,10 +125,18 @@ pub struct Classes {
     client: Client,
 }
 
+/// Handle to declare, read and move homes.
+pub type Homes = Classes;
+
 impl Client {
     /// Returns a handle to manage the homes of categories.
-    pub fn classes(&self) -> Classes {
+    pub fn homes(&self) -> Homes {
         Classes { client: self.clone() }
+    }
+
+    /// Earlier name of [`homes`](Self::homes).
+    pub fn classes(&self) -> Classes {
+        self.homes()
     }
 }
 
@@ -156,6 +164,14 @@ impl Classes {
             async move { classes.declare(request).await }
         };
         HomeChanged::from_wire(self.change(ask).await?).map_err(HomeError::Unknown)
+    }
+
+    /// Moves the home of a stream or a category to another region, as [`hand_over`](Self::hand_over) does.
+    ///
+    /// # Errors
+    /// As [`hand_over`](Self::hand_over).
+    pub async fn move_home(&self, change: HandOver) -> Result<HomeChanged, HomeError> {
+        self.hand_over(change).await
     }
 
     /// Asks the home to hand a stream or a category over to another region. You can call this in any

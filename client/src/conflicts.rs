@@ -93,7 +93,19 @@ impl TryFrom<v1::Concurrency> for Concurrency {
     }
 }
 
+impl Concurrency {
+    /// Returns [`standing`](Self::standing), which the manual calls the outcome.
+    pub fn outcome(&self) -> Standing {
+        self.standing
+    }
+}
+
 impl FoundConflict {
+    /// Returns [`standing`](Self::standing), which the manual calls the outcome.
+    pub fn outcome(&self) -> Standing {
+        self.standing
+    }
+
     /// Returns true if another region has breached the condition of an append.
     ///
     /// `stream` and `events` then name the first event of that append. `against` names the other region's first

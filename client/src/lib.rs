@@ -107,7 +107,7 @@ pub use anabranch_proto::v1 as wire;
 pub use append::{Append, Appended, Regions, RetryKey};
 pub use builder::{BuildError, Builder};
 pub use classes::{
-    Classes, HandOver, HandedOver, Home, HomeChanged, HomeEnded, HomeError, HomedCategory,
+    Classes, HandOver, HandedOver, Home, HomeChanged, HomeEnded, HomeError, HomedCategory, Homes,
 };
 pub use client::Client;
 pub use conflicts::{

@@ -1,14 +1,14 @@
-//! Operations on aggregates. A node prepares an event, which is then appended like any other.
+//! Operations on aggregates. A node prepares an event, which is then appended like any other: in one call if a retry
+//! gives the same event, and otherwise in two.
 
 use std::future::IntoFuture;
 use std::time::Duration;
 
 use anabranch_core::aggregate::EVENT_TYPE;
 use anabranch_core::event::category;
-use anabranch_core::format::{Feature, Format};
 use anabranch_core::refusal::Withheld;
 use anabranch_core::{EventId, Refusal};
-use anabranch_proto::convert::required;
+use anabranch_proto::convert::{TRACEPARENT, required};
 use anabranch_proto::v1;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -26,8 +26,8 @@ use crate::nodes::Node;
 
 /// Operations on one aggregate that are being prepared. `.await` applies all of them, or none.
 ///
-/// A node checks the operations and makes an event that contains them. The client then appends this
-/// event. Retries, sessions and errors are therefore the same as for an [`Append`].
+/// A node checks the operations and makes an event that contains them, which is then appended.
+/// Retries, sessions and errors are therefore the same as for an [`Append`].
 #[must_use = "operations do nothing until they are awaited"]
 pub struct Operate {
     client: Client,
@@ -156,16 +156,46 @@ impl Operate {
 
     async fn send(self) -> Result<Appended, AppendError> {
         let started = Instant::now();
+        if self.fits_one_call() && self.client.support().is_known() {
+            return self.in_one_call(started).await;
+        }
         let outcome = match self.event().await {
-            Ok(event) => self.append(event, started).await,
+            Ok(event) => {
+                if self.fits_one_call() {
+                    self.client.support().ask_now_and_then(&self.client).await;
+                }
+                self.append(event, started).await
+            }
             Err(error) => Err(self.not_prepared(error, started.elapsed())),
         };
         match outcome {
             // The first attempt has changed the list, so the retry made another event, or none. Only
             // `Operate` lets the node recognise the request.
-            Err(error) if self.may_be_misplaced(&error) && self.nodes_know_retries().await => {
-                let named = self.named(event(EVENT_TYPE));
-                self.append(named, started).of_operations(self.request()).await
+            Err(error)
+                if self.may_be_misplaced(&error)
+                    && self.client.support().ask(&self.client).await =>
+            {
+                self.in_one_call(started).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Returns true if each attempt gives the same event. With fallback regions, the first of two calls finds a region
+    /// that works, so that the append is not in doubt in a failed one.
+    fn fits_one_call(&self) -> bool {
+        self.client.regions().len() == 1
+            && self.retry_of.is_none()
+            && self.expected == Expect::Any
+            && self.observed.is_empty()
+            && !self.operations.iter().any(Operation::depends_on_state)
+    }
+
+    async fn in_one_call(&self, started: Instant) -> Result<Appended, AppendError> {
+        let named = self.named(event(EVENT_TYPE));
+        match self.append(named, started).of_operations(self.request()).await {
+            Err(AppendError::Rejected { code: Code::NotFound, .. }) => {
+                Err(AppendError::NoDefinition { category: category(&self.stream).to_owned() })
             }
             outcome => outcome,
         }
@@ -207,13 +237,6 @@ impl Operate {
         is_of_the_event
             && (self.id.is_some() || self.retry_of.is_some())
             && self.operations.iter().any(Operation::depends_on_state)
-    }
-
-    /// Returns false if a node may be of an earlier release. That would ignore the producer of `Operate`,
-    /// and write again.
-    async fn nodes_know_retries(&self) -> bool {
-        let format = self.client.status().await.map_or(0, |status| status.format);
-        Format(format.try_into().unwrap_or(u8::MAX)).allows(Feature::AGGREGATES)
     }
 
     /// Returns the error for operations that were not prepared. Nothing was written now. If this repeats
@@ -258,6 +281,11 @@ pub(crate) async fn operate_at(
         expectations: append.expectations.clone(),
     });
     request.set_timeout(within);
+    if !append.traceparent.is_empty()
+        && let Ok(traceparent) = append.traceparent.parse()
+    {
+        request.metadata_mut().insert(TRACEPARENT, traceparent);
+    }
     Ok(service(node.channel()).operate(request).await?.into_inner())
 }
 
