@@ -118,6 +118,8 @@ impl Backup for Operator {
         if !dry_run {
             api.rebuild_without(shard, &object).await?;
             lost = give_up(shard, &object, false).await?;
+            // Declarations that follow a lost one can be read only now.
+            api.rebuild_without(shard, &object).await?;
         }
         Ok(Response::new(GiveUpArchivedResponse { first: lost.start, end: lost.end }))
     }

@@ -7,9 +7,11 @@ use anabranch_base::env::blocking;
 use anabranch_core::aggregate::{DEFINITION_BYTES, Definition, Dropped};
 use anabranch_core::declared::Declare;
 use anabranch_core::json::vet;
+use anabranch_core::region::Region;
 use anabranch_core::{Context, Refusal};
 use anabranch_engine::gateway::Call;
 use anabranch_engine::shard::Shard;
+use anabranch_log::store::StoreError;
 use anabranch_proto::{convert, v1};
 use anabranch_views::aggregates::REBUILD;
 use anabranch_views::read::Target;
@@ -210,17 +212,11 @@ impl Api {
         Ok(response)
     }
 
-    /// Declares each definition again, because the events of an `object` of the archive are about to be given up. Every node
-    /// then computes the aggregates without them. A definition that is among them stays in force.
+    /// Declares each definition again, because the events of an `object` of the archive are given up. Every node then computes
+    /// the aggregates without them. A definition that is among them stays in force. A second call repeats no declaration.
     pub(crate) async fn rebuild_without(&self, shard: &Shard, object: &str) -> Result<(), Status> {
-        shard.aggregates().catch_up().await;
-        let of = shard.clone();
-        let all = blocking(move || of.aggregates().definitions()).await;
-        // A definition that is being built follows the one that is served.
-        let newest =
-            BTreeMap::from_iter(all.iter().map(|it| (&it.definition.category, &*it.definition)));
-        for definition in newest.into_values() {
-            let mut append = declaring(shard, definition);
+        for definition in readable_definitions(shard).await?.into_values() {
+            let mut append = declaring(shard, &*definition);
             for event in &mut append.events {
                 let mut id = blake3::Hasher::new();
                 id.update(object.as_bytes()).update(&event.payload);
@@ -231,6 +227,33 @@ impl Api {
         }
         Ok(())
     }
+}
+
+/// Returns the newest definition of each category, although an object of the archive is lost.
+///
+/// The follower may be stuck at that object, and the log may have a declaration in it. So each fills the gaps of the other.
+async fn readable_definitions(shard: &Shard) -> Result<BTreeMap<String, Arc<Definition>>, Status> {
+    shard.aggregates().catch_up().await;
+    let of = shard.clone();
+    let prefix = Definition::stream_of("");
+    let listing = shard.state().region(Region::listing);
+    let (followed, streams) = blocking({
+        let prefix = prefix.clone();
+        move || (of.aggregates().definitions(), listing.streams(&prefix, "", usize::MAX).listed)
+    })
+    .await;
+    // A definition that is being built follows the one that is served.
+    let mut all = BTreeMap::from_iter(
+        followed.into_iter().map(|it| (it.definition.category.clone(), it.definition)),
+    );
+    for category in streams.iter().filter_map(|stream| stream.name.strip_prefix(&prefix)) {
+        match shard.aggregates().newest(category).await {
+            Ok(newest) => all.extend(newest.map(|newest| (category.to_owned(), newest))),
+            Err(StoreError::Log(error)) if error.is_lost_object() => {}
+            Err(error) => return Err(refused(error.into())),
+        }
+    }
+    Ok(all)
 }
 
 /// Refuses a declared definition of which the merge with another one has left something out.

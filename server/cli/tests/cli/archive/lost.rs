@@ -179,6 +179,39 @@ async fn aggregates_and_their_copies_lose_the_events_that_are_given_up() {
 }
 
 #[tokio::test]
+async fn a_copy_begins_again_although_the_node_has_no_aggregates_when_it_gives_up() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    let archive = tier(&eu, dir.path(), |_| ());
+    eu.start();
+    fill(&eu, &["first", "second", "third"]).await;
+    let client = client("eu", &eu);
+    client.append("note-gone", [event("Noted").payload("{}")]).await.unwrap();
+    fill(&eu, &["fourth", "fifth", "sixth", "newer", "newest"]).await;
+    let file = dir.path().join("note.toml");
+    let definition =
+        "category = 'note'\nversion = 1\nfields.n = 'pn-counter'\non.Noted = ['n += 1']";
+    std::fs::write(&file, definition).unwrap();
+    at(&eu, &format!("aggregate define {}", file.display()));
+    client.append("note-kept", [event("Noted").payload("{}")]).await.unwrap();
+    eventually("the old events have moved", || has_moved(&eu, "sixth!"));
+    let before = client.changes("note").page().await.unwrap();
+    assert_eq!(before.changes.len(), 2);
+
+    eu.stop();
+    let lost = object_with(&archive, "note-gone");
+    std::fs::remove_file(&lost).unwrap();
+    std::fs::remove_dir_all(eu.data().join("states")).unwrap();
+    eu.start();
+    let give_up = format!("archive give-up {} --yes", name_of(&archive, &lost));
+    eventually("the events are given up", || try_at(&eu, &give_up).is_ok());
+    let after = client.changes("note").after(before.cursor).page().await.unwrap();
+    assert!(after.reset);
+    let kept = after.changes.iter().filter(|change| change.aggregate.is_some());
+    assert_eq!(Vec::from_iter(kept.map(|change| &*change.stream)), ["note-kept"]);
+}
+
+#[tokio::test]
 async fn a_backup_after_giving_up_can_be_restored() {
     let (dir, mut eu) = one_region();
     eu.stop();
