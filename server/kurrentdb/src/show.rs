@@ -60,21 +60,17 @@ impl Show {
     ) -> Result<wire::ReadEvent, Status> {
         redact(self.door.state(), &mut event);
         let position = self.position_of(&event);
-        let (event, link) = if Source::of(&self.source).has_links() {
-            let link = self.link_to(&event, position);
-            if self.resolves_links {
-                (Some(recorded(event, position, self.uuids)), Some(link))
-            } else {
-                (Some(link), None)
-            }
-        } else if self.resolves_links && event.r#type == LINK {
+        let made_up = Source::of(&self.source).has_links().then(|| self.link_to(&event, position));
+        let (event, link) = if !self.resolves_links {
+            (made_up.or_else(|| Some(recorded(event, position, self.uuids))), None)
+        } else if event.r#type == LINK {
             let target = self.door.target_of(&self.pass, &event).await?.map(|target| {
                 let position = self.position_of(&target);
                 recorded(target, position, self.uuids)
             });
-            (target, Some(recorded(event, position, self.uuids)))
+            (target, made_up.or_else(|| Some(recorded(event, position, self.uuids))))
         } else {
-            (Some(recorded(event, position, self.uuids)), None)
+            (Some(recorded(event, position, self.uuids)), made_up)
         };
         Ok(wire::ReadEvent { event, link, position: Some(position), retries: None })
     }
@@ -91,7 +87,12 @@ impl Show {
             commit: position,
             system: system(LINK.to_owned(), BINARY.to_owned(), event.unix_ms),
             metadata: cause.into(),
-            data: format!("{}@{}", event.revision, event.stream).into(),
+            // KurrentDB never links to a link, but to its target.
+            data: if event.r#type == LINK {
+                event.payload.clone()
+            } else {
+                format!("{}@{}", event.revision, event.stream).into()
+            },
         }
     }
 }

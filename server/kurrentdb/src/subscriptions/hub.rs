@@ -424,7 +424,6 @@ impl Member {
         let terms = &self.hub.subscription.terms;
         if event.r#type == LINK
             && terms.settings.resolves_links
-            && !Source::of(&terms.source).has_links()
             && !self.door.state().region(|region| region.residency().is_empty())
         {
             let target = self.door.target_of(&self.pass, event).await?;

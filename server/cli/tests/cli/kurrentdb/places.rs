@@ -8,6 +8,7 @@ use super::{Kurrent, new_event};
 use crate::groups::client;
 use crate::lifecycle::{agree, at};
 use crate::region::{one_region, two_linked_regions};
+use crate::text;
 
 fn after(stream: &str, revision: Option<u64>) -> Option<wire::Expectation> {
     let no_stream = revision.is_none().then_some(Empty {});
@@ -59,6 +60,21 @@ async fn an_event_beside_a_deletion_keeps_its_stream_in_both_regions() {
     }
     let late = us.send(after("cart-1", Some(1)), vec![new_event(4, "Added", "D")]).await;
     assert!(late.unwrap().wrong.is_some());
+}
+
+#[tokio::test]
+async fn a_category_resolves_the_links_in_its_streams() {
+    let (_dir, region) = one_region();
+    let mut client = Kurrent::of(&region);
+    client.append("order-1", 1, "Placed", "tea").await.unwrap();
+    client.append("customer-1", 2, "$>", "0@order-1").await.unwrap();
+    client.append("customer-1", 3, "$>", "7@order-1").await.unwrap();
+    client.append("customer-1", 4, "Moved", "Rome").await.unwrap();
+    assert_eq!(client.data("$ce-customer").await, ["tea", "Rome"]);
+    let links = client.read("$ce-customer").await.unwrap().into_iter().map(|one| one.link.unwrap());
+    let links = Vec::from_iter(links.map(|link| (link.stream, text(&link.data))));
+    let wanted = ["0@order-1", "7@order-1", "2@customer-1"];
+    assert_eq!(links, wanted.map(|data| (named("$ce-customer"), data.to_owned())));
 }
 
 #[tokio::test(flavor = "multi_thread")]
