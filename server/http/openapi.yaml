@@ -20,6 +20,7 @@ paths:
         - $ref: "#/components/parameters/Idempotency-Key"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Append"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Appended"}}}}
@@ -49,6 +50,9 @@ paths:
         - $ref: "#/components/parameters/payloads_required"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/poll_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -79,6 +83,8 @@ paths:
         - $ref: "#/components/parameters/payloads_required"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {$ref: "#/components/responses/Events"}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -136,6 +142,8 @@ paths:
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Streams"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -149,6 +157,7 @@ paths:
         - $ref: "#/components/parameters/force"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Definition"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}}
@@ -166,6 +175,8 @@ paths:
         - $ref: "#/components/parameters/top"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Aggregate"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -178,6 +189,7 @@ paths:
         - $ref: "#/components/parameters/Idempotency-Key"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Operations"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Appended"}}}}
@@ -197,6 +209,8 @@ paths:
         - $ref: "#/components/parameters/top"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {$ref: "#/components/responses/Values"}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -215,6 +229,8 @@ paths:
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Aggregates"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -231,6 +247,8 @@ paths:
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ChangedAggregates"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -243,6 +261,7 @@ paths:
       summary: Create a consumer group
       parameters:
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/GroupSettings"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}}
@@ -254,6 +273,8 @@ paths:
       summary: Get the lag of a group
       parameters:
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Group"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -264,6 +285,7 @@ paths:
       summary: Delete a group
       parameters:
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -276,6 +298,7 @@ paths:
       summary: Take events of a group
       parameters:
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Fetch"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Fetched"}}}}
@@ -289,6 +312,7 @@ paths:
       summary: Acknowledge, retry or park events
       parameters:
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Ack"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Acknowledged"}}}}
@@ -301,6 +325,7 @@ paths:
       summary: Remove lost events from a session token and a cursor
       parameters:
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody:
         required: true
         content:
@@ -335,6 +360,8 @@ paths:
         - {name: after, in: query, description: "The `next` of the page before.", schema: {type: string}}
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Timers"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -346,6 +373,8 @@ paths:
       summary: List the residency rules
       parameters:
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
+        - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResidencyRules"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -359,6 +388,7 @@ paths:
       summary: Keep the payloads of new events in some regions
       parameters:
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Residency"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResidencyChanged"}}}}
@@ -370,6 +400,7 @@ paths:
       summary: Remove a residency rule
       parameters:
         - $ref: "#/components/parameters/session_token"
+        - $ref: "#/components/parameters/Anabranch-Fallback"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResidencyChanged"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -406,6 +437,21 @@ components:
       in: header
       description: Name of this append, within its user and stream. A retry gets the first result.
       schema: {type: string, minLength: 1, maxLength: 255}
+    Anabranch-Fallback:
+      name: Anabranch-Fallback
+      in: header
+      description: True if the caller can ask another region. A removed region then refuses, instead of showing its old history.
+      schema: {type: boolean}
+    Anabranch-Linearizable:
+      name: Anabranch-Linearizable
+      in: header
+      description: True to see everything that the region has acknowledged, at any node and without a session token.
+      schema: {type: boolean}
+    poll_ms:
+      name: poll_ms
+      in: query
+      description: Longest wait for a new event, if the page would be empty. Only for forward reads.
+      schema: {type: integer, minimum: 0, maximum: 30000, default: 0}
     Last-Event-ID:
       name: Last-Event-ID
       in: header
@@ -435,12 +481,12 @@ components:
       name: revision
       in: query
       description: First revision. Only for a stream in regional order.
-      schema: {type: integer, minimum: 0}
+      schema: {type: integer, format: int64, minimum: 0}
     position:
       name: position
       in: query
       description: First position, in the order of the read.
-      schema: {type: integer, minimum: 0}
+      schema: {type: integer, format: int64, minimum: 0}
     cursor:
       name: cursor
       in: query
@@ -576,7 +622,7 @@ components:
         stream: {type: string, description: "Look only in this stream. Not together with category."}
         after: {$ref: "#/components/schemas/Hex", description: "Cursor of a read with this query or a wider one, or several such cursors in a row."}
         strict: {type: boolean, default: false, description: "Refuse the append unless a home checks it for all regions."}
-    NewEvent:
+    EventToAppend:
       type: object
       additionalProperties: false
       required: [type]
@@ -590,15 +636,14 @@ components:
         timer: {$ref: "#/components/schemas/Schedule"}
     TimerId: {type: string, pattern: "^[A-Za-z0-9_.-]{1,100}$"}
     Schedule:
-      description: Schedules the event, instead of appending it now. The stream needs a home.
+      description: Schedules the event, instead of appending it now. Give either `at` or `after_ms`. The stream needs a home.
       type: object
       additionalProperties: false
       required: [id]
-      oneOf: [{required: [at]}, {required: [after_ms]}]
       properties:
         id: {$ref: "#/components/schemas/TimerId"}
         at: {type: string, format: date-time}
-        after_ms: {type: integer, minimum: 0, maximum: 253402300799999}
+        after_ms: {type: integer, format: int64, minimum: 0, maximum: 253402300799999}
     Timers:
       type: object
       required: [timers, next]
@@ -610,19 +655,18 @@ components:
             required: [stream, id, type, due]
             properties: {stream: {type: string}, id: {type: string}, type: {type: string}, due: {type: string}}
         next: {type: string, description: "Empty on the last page."}
+    ExpectedRevision: {oneOf: [{type: integer, format: int64, minimum: 0}, {type: string, enum: [no_stream, exists, any]}]}
     Append:
+      description: It needs at least one event, or one timer to cancel.
       type: object
       additionalProperties: false
-      anyOf:
-        - {required: [events], properties: {events: {minItems: 1}}}
-        - {required: [cancel_timers], properties: {cancel_timers: {minItems: 1}}}
       properties:
-        events: {type: array, maxItems: 10000, items: {$ref: "#/components/schemas/NewEvent"}}
+        events: {type: array, maxItems: 10000, items: {$ref: "#/components/schemas/EventToAppend"}}
         cancel_timers: {type: array, maxItems: 10000, items: {$ref: "#/components/schemas/TimerId"}}
-        expected_revision: {oneOf: [{type: integer, minimum: 0}, {type: string, enum: [no_stream, exists, any]}]}
+        expected_revision: {$ref: "#/components/schemas/ExpectedRevision"}
         condition: {$ref: "#/components/schemas/Condition"}
-        regions: {type: integer, minimum: 1, maximum: 4294967295, description: "Regions that must hold the events before the answer."}
-        first_sent_ms_ago: {type: integer, minimum: 0, description: "For a retry, the time since the first attempt."}
+        regions: {type: integer, format: int64, minimum: 1, maximum: 4294967295, description: "Regions that must hold the events before the answer."}
+        first_sent_ms_ago: {type: integer, format: int64, minimum: 0, description: "For a retry, the time since the first attempt."}
         ack: {$ref: "#/components/schemas/Done"}
       examples: [{events: [{type: ItemAdded, data: {sku: tea}}]}]
     Done:
@@ -637,9 +681,9 @@ components:
       required: [dot, revision, position, regions, repeated, session_token]
       properties:
         dot: {type: string, description: "Identity of the first event."}
-        revision: {type: [integer, "null"], minimum: 0, description: "Revision of the last event; null if the append only has timers."}
-        position: {type: integer, minimum: 0, description: "Position of the first event."}
-        regions: {type: integer, minimum: 0}
+        revision: {type: [integer, "null"], format: int64, minimum: 0, description: "Revision of the last event; null if the append only has timers."}
+        position: {type: integer, format: int64, minimum: 0, description: "Position of the first event."}
+        regions: {type: integer, format: int64, minimum: 0}
         repeated: {type: boolean}
         inserted: {type: array, items: {type: string}, description: "Ids of the list elements that the operations have inserted."}
         session_token: {$ref: "#/components/schemas/Hex"}
@@ -657,11 +701,11 @@ components:
         id: {type: string, format: uuid}
         dot: {type: string}
         region: {type: string}
-        revision: {type: integer, minimum: 0}
-        position: {type: integer, minimum: 0}
-        global_position: {type: integer, minimum: 0}
+        revision: {type: integer, format: int64, minimum: 0}
+        position: {type: integer, format: int64, minimum: 0}
+        global_position: {type: integer, format: int64, minimum: 0}
         time: {type: string, description: "Its metadata $time, or else the time of its append, in UTC."}
-        unix_ms: {type: integer, minimum: 0, description: "Time of its append."}
+        unix_ms: {type: integer, format: int64, minimum: 0, description: "Time of its append."}
         conflict: {type: object, properties: {standing: {type: string, enum: [kept, won, lost, open]}}}
     Page:
       type: object
@@ -675,14 +719,14 @@ components:
       type: object
       required: [streams, next]
       properties:
-        streams: {type: array, items: {type: object, required: [name, events], properties: {name: {type: string}, events: {type: integer, minimum: 0}}}}
+        streams: {type: array, items: {type: object, required: [name, events], properties: {name: {type: string}, events: {type: integer, format: int64, minimum: 0}}}}
         next: {type: string, description: "Empty on the last page."}
     Definition:
       type: object
       required: [category, fields]
       properties:
         category: {$ref: "#/components/schemas/Name"}
-        version: {type: integer, minimum: 1, maximum: 4294967295}
+        version: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
         fields: {type: object}
         "on": {type: object}
         losers: {type: string, enum: [count, ignore], description: "Treatment of events that lose a conflict."}
@@ -693,16 +737,33 @@ components:
       properties:
         repeated: {type: boolean, description: "True if it was so before."}
         session_token: {$ref: "#/components/schemas/Hex"}
+    Operation:
+      description: Change of one field. The type of the field decides which actions and operands it takes.
+      type: object
+      required: [field, do]
+      properties:
+        field: {type: string}
+        do: {type: string, description: "Action, such as increment, set, add, remove or insert."}
+        key: {type: string, description: "Key of a map."}
+        by: {description: "Amount for a counter, as a JSON number."}
+        value: {description: "Any JSON."}
+        to: {description: "Region that gets rights, or the index to which an element of a list moves."}
+        from: {type: string, description: "Region whose rights are inherited."}
+        at: {type: integer, format: int64, description: "Index in a list."}
+        element: {type: string, description: "Id of an element of a list."}
+        after: {type: string, description: "Id of the element before the new place."}
+        before: {type: string, description: "Id of the element behind the new place."}
+        member: {type: string, description: "Member of an element that is updated."}
     Operations:
       type: object
       additionalProperties: false
       required: [operations]
       properties:
-        operations: {type: array, minItems: 1, maxItems: 1000, items: {type: object, required: [field, do], properties: {field: {type: string}, do: {type: string}}}}
+        operations: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/Operation"}}
         observed: {$ref: "#/components/schemas/Hex", description: "Session token of the aggregate that the caller has read."}
-        expected_revision: {oneOf: [{type: integer, minimum: 0}, {type: string, enum: [no_stream, exists, any]}]}
-        regions: {type: integer, minimum: 1, maximum: 4294967295, description: "Regions that must hold the events before the answer."}
-        first_sent_ms_ago: {type: integer, minimum: 0, description: "For a retry, the time since the first attempt."}
+        expected_revision: {$ref: "#/components/schemas/ExpectedRevision"}
+        regions: {type: integer, format: int64, minimum: 1, maximum: 4294967295, description: "Regions that must hold the events before the answer."}
+        first_sent_ms_ago: {type: integer, format: int64, minimum: 0, description: "For a retry, the time since the first attempt."}
         ack: {$ref: "#/components/schemas/Done"}
       examples: [{operations: [{field: items, do: increment, by: 3}]}]
     Aggregate:
@@ -711,9 +772,9 @@ components:
       properties:
         stream: {type: string}
         value: {type: object}
-        version: {type: integer, minimum: 0}
-        events: {type: integer, minimum: 0}
-        bad_events: {type: integer, minimum: 0}
+        version: {type: integer, format: int64, minimum: 0}
+        events: {type: integer, format: int64, minimum: 0}
+        bad_events: {type: integer, format: int64, minimum: 0}
         exists: {type: boolean, description: "False if the stream has no events, or only deleted ones."}
         session_token: {$ref: "#/components/schemas/Hex"}
     Aggregates:
@@ -742,17 +803,17 @@ components:
         from: {type: string, enum: [start, end], default: start}
         home: {type: string}
         regional: {type: boolean, default: false}
-        timeout_ms: {type: integer, minimum: 1, maximum: 4294967295}
-        attempts: {type: integer, minimum: 1, maximum: 4294967295}
+        timeout_ms: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
+        attempts: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
       examples: [{category: order}]
     Group:
       type: object
       required: [home, parked, lag_events, lag_ms, lag_is_partial]
       properties:
         home: {type: string}
-        parked: {type: integer, minimum: 0}
-        lag_events: {type: integer, minimum: 0}
-        lag_ms: {type: integer, minimum: 0}
+        parked: {type: integer, format: int64, minimum: 0}
+        lag_events: {type: integer, format: int64, minimum: 0}
+        lag_ms: {type: integer, format: int64, minimum: 0}
         lag_is_partial: {type: boolean}
     Fetch:
       type: object
@@ -771,13 +832,13 @@ components:
       properties:
         event: {$ref: "#/components/schemas/Event"}
         receipt: {$ref: "#/components/schemas/Hex"}
-        attempt: {type: integer, minimum: 1, maximum: 4294967295}
+        attempt: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
     Fetched:
       type: object
       required: [deliveries, timeout_ms, session_token]
       properties:
         deliveries: {type: array, items: {$ref: "#/components/schemas/Delivery"}}
-        timeout_ms: {type: integer, minimum: 0}
+        timeout_ms: {type: integer, format: int64, minimum: 0}
         session_token: {$ref: "#/components/schemas/Hex"}
     Ack:
       type: object
@@ -835,14 +896,14 @@ components:
         error: {type: string, description: "Name for programs, such as wrong_revision."}
         message: {type: string}
         field: {type: string}
-        limit: {type: integer, minimum: 0}
-        revision: {type: [integer, "null"], description: "Present revision; null if there is no such stream."}
+        limit: {type: integer, format: int64, minimum: 0}
+        revision: {type: [integer, "null"], format: int64, description: "Present revision; null if there is no such stream."}
         dot: {type: string, description: "Event that has failed a condition, with its stream and type."}
         stream: {type: string}
         type: {type: string}
-        retry_after_ms: {type: integer, minimum: 0}
+        retry_after_ms: {type: integer, format: int64, minimum: 0}
         home: {type: string}
-        held: {type: integer, minimum: 0}
+        held: {type: integer, format: int64, minimum: 0}
         why: {type: string}
         state: {type: string, description: "State of a timer: unknown, waiting, fired, cancelled or dropped."}
         regions: {type: array, items: {type: string}, description: "Holders of a withheld payload."}

@@ -1,5 +1,7 @@
 //! Pages of events, and of the names of streams.
 
+use std::time::Duration;
+
 use anabranch_base::hex::to_hex;
 use anabranch_core::{Cursor, ReadOrder};
 use anabranch_engine::gateway::route::decoded;
@@ -9,6 +11,7 @@ use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::v1::{Direction, Order};
 use anabranch_proto::{Message, v1};
 use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
 
 use crate::call::Call;
 use crate::{Answer, Failure, condition, show};
@@ -70,6 +73,12 @@ pub(crate) async fn page(mut call: Call) -> Answer {
     request.set_direction(call.query.choice("direction", &directions)?.unwrap_or_default());
     request.with_cursor = call.query.flag("with_cursor")?;
     request.max_events = call.query.limit()?.into();
+    let poll = Duration::from_millis(call.query.number("poll_ms", 0, 30_000)?.unwrap_or(0));
+    if !poll.is_zero() && request.direction() == Direction::Backwards {
+        return Err(Failure::invalid("poll_ms", "is only for forward reads"));
+    }
+    request.follow = !poll.is_zero();
+    let poll_until = Instant::now() + poll;
     let mut frames = call.open(READ, request.encode_to_vec()).await?;
 
     // A read whose cursor covers nothing has no frame.
@@ -80,7 +89,15 @@ pub(crate) async fn page(mut call: Call) -> Answer {
     let mut events = Vec::new();
     let mut held = call.pass.account.count(0);
     let mut is_full = false;
-    while !is_full && let Some(frame) = frames.message().await.transpose() {
+    let mut is_caught_up = false;
+    // Once a poll has caught up, it only waits for its first events.
+    while !is_full && (!is_caught_up || events.is_empty()) {
+        let frame = if is_caught_up {
+            timeout_at(poll_until, frames.message()).await.unwrap_or(Ok(None))
+        } else {
+            frames.message().await
+        };
+        let Some(frame) = frame.transpose() else { break };
         let frame = match frame.map_err(Failure::from) {
             // The events before a withheld one are a page. The next page has the refusal.
             Err(failure) if failure.body["error"] == "withheld" && !events.is_empty() => {
@@ -94,6 +111,7 @@ pub(crate) async fn page(mut call: Call) -> Answer {
         if !response.cursor.is_empty() {
             cursor = response.cursor;
         }
+        is_caught_up |= request.follow && matches!(response.frame, Some(Frame::CaughtUp(_)));
         if let Some(Frame::Batch(batch)) = response.frame {
             events.extend(batch.events.iter().map(show::event));
             held.set(events.iter().map(String::len).sum());

@@ -30,7 +30,7 @@ const PREFLIGHT: [(&str, &str); 3] = [
     ("access-control-allow-methods", "GET, POST, PUT, DELETE"),
     (
         "access-control-allow-headers",
-        "anabranch-fallback, authorization, content-type, idempotency-key, last-event-id, traceparent, tracestate",
+        "anabranch-fallback, anabranch-linearizable, authorization, content-type, idempotency-key, last-event-id, traceparent, tracestate",
     ),
     ("access-control-max-age", "600"),
 ];

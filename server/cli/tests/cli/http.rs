@@ -195,6 +195,33 @@ fn a_key_that_is_reused_for_another_payload_of_a_subject_is_named() {
 }
 
 #[test]
+fn a_poll_waits_for_events_and_then_returns_a_page() {
+    let (_node, http) = alone();
+    let revisions = |page: &Value| {
+        Vec::from_iter(page["events"].as_array().unwrap().iter().map(|one| one["revision"].clone()))
+    };
+    let empty = http.get("categories/a?poll_ms=50").json(200);
+    assert!(revisions(&empty).is_empty() && empty["more"] == false);
+    let after = |page: &Value| {
+        format!("categories/a?poll_ms=30000&cursor={}", page["cursor"].as_str().unwrap())
+    };
+    let first = std::thread::scope(|scope| {
+        let polling = scope.spawn(|| http.get(&after(&empty)).json(200));
+        http.post("streams/b-1", ONE).json(200);
+        std::thread::sleep(std::time::Duration::from_millis(300));
+        assert!(!polling.is_finished());
+        http.post("streams/a-1", ONE).json(200);
+        polling.join().unwrap()
+    });
+    assert_eq!(revisions(&first), [0]);
+    (0..3).for_each(|_| drop(http.post("streams/a-1", ONE).json(200)));
+    let second = http.get(&format!("{}&limit=2", after(&first))).json(200);
+    assert_eq!((revisions(&second), &second["more"]), (vec![json!(1), json!(2)], &json!(true)));
+    assert_eq!(revisions(&http.get(&after(&second)).json(200)), [3]);
+    http.get("streams/a-1?poll_ms=1&direction=backwards").refuses(400, "poll_ms: is only");
+}
+
+#[test]
 fn a_backward_page_has_a_cursor_for_a_condition_on_request() {
     let (_node, http) = alone();
     (0..2).for_each(|_| drop(http.post("streams/a-1", ONE).json(200)));
