@@ -429,6 +429,7 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
         for place in 0..plan.nodes {
             let mut planned = local.config(at, place.into());
             planned.listen.console = Some(ports.at(at, Kind::Console, place).to_string());
+            planned.access.enabled = plan.has_login;
             let mut config = keep(&local.file(at, place.into()), &planned)?;
             // These stay out of the file, so that `anabranch serve` opens no way to write unasked.
             config.listen.http.get_or_insert(ports.at(at, Kind::Http, place).to_string());
@@ -472,8 +473,8 @@ fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
     // A file of an earlier version does not name the section at all.
     let wants_users = kept.access.enabled && crate::input::read(file)?.contains("[access]");
     ensure!(
-        !wants_users,
-        "{} turns access control on; start such a node with `anabranch serve`",
+        !wants_users || planned.access.enabled,
+        "{} turns access control on; add --login, or start such a node with `anabranch serve`",
         file.display()
     );
     Ok(Config { access: Access::off(), ..kept })
