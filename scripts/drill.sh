@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 
 root=$PWD
 ANABRANCH=$(realpath "${ANABRANCH:-target/checked/anabranch}")
-export ANABRANCH ANABRANCH_EXAMPLES=$PWD/target/debug/examples
+export ANABRANCH ANABRANCH_EXAMPLES=$PWD/target/debug/examples ANABRANCH_GO=$PWD/target/go ANABRANCH_JAVA=$PWD/target/java
 work=${DRILL_FOLDER:-$(mktemp -d)}
 [ -n "${DRILL_FOLDER:-}" ] || trap 'rm -rf "$work"' EXIT
 mkdir -p "$work"

@@ -21,6 +21,8 @@ COMMANDS = {
     "python": [sys.executable, APPS / "on_python.py"],
     "typescript": ["node", "../on_typescript.mjs"],
     "rust": [Path(os.environ["ANABRANCH_EXAMPLES"], "drill")],
+    "go": [Path(os.environ["ANABRANCH_GO"], "drill")],
+    "java": [Path(os.environ["ANABRANCH_JAVA"], "drill")],
     "http": [sys.executable, APPS / "on_http.py"],
     "kurrentdb": [sys.executable, APPS / "on_kurrentdb.py"],
     "kafka": [sys.executable, APPS / "on_kafka.py"],

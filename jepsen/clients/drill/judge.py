@@ -20,7 +20,7 @@ OUTPUTS = {"billing": "invoice", "shipping": "parcel"}
 PARTITIONS = {"order": 1, "invoice": 1, "parcel": 1, "ledger": 2}
 OPENING_BALANCE = 1000
 # Banks that schedule a notice with each transfer.
-WITH_TIMERS = ("python", "typescript")
+WITH_TIMERS = ("python", "typescript", "go", "java")
 
 
 @dataclass(frozen=True)
