@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
-# (jepsen/clients/cases/README.md). Also runs the code of the manual, in all three languages. The nodes use the ports 21100 to
-# 21208 and 26100 to 26399, and free ones from 10000 to 15999.
+# (jepsen/clients/cases/README.md). Also runs the conformance suite and the code of the manual, in all three languages.
+# The nodes use the ports 21100 to 21239 and 26100 to 26399, and free ones from 10000 to 15999.
 #
 # Needs Python 3.11 with pip, Node.js with npm, and target/checked/anabranch or the path of another binary in $ANABRANCH,
 # and the Rust examples (`cargo build --workspace --examples`). If PostgreSQL is not in
@@ -14,6 +14,7 @@ export ANABRANCH ANABRANCH_CHECKOUT=$PWD ANABRANCH_EXAMPLES=$PWD/target/debug/ex
 manual=$PWD/scripts/manual.py
 guides=$PWD/docs/develop
 work=$(mktemp -d)
+suite=$work/jepsen/clients/conformance
 stop_jobs() {
     for job in $(jobs -p); do kill "$job" 2>/dev/null || true; done
     wait
@@ -40,16 +41,17 @@ tour() {
     ! code "$1" "$work/client/$2/README.md" | grep -vxFf "$page" >&2
 }
 
-# Runs both tables of cases at the same time, each with its own nodes.
+# Runs the conformance suite and the scripts of one language at the same time, each with its own nodes.
+# The arguments after the port are the command of the adapter.
 run_cases() {
     local python=$1 language=$2 port=$3 failed=0
-    "$python" -u ../jepsen/clients/cases/check_regions.py "$language" $((port + 40)) >regions.log 2>&1 &
-    local regions=$!
+    python3 "$suite/run.py" --port $((port + 16)) -- "${@:4}" >conformance.log 2>&1 &
+    local conformance=$!
     "$python" -u ../jepsen/clients/cases/check.py "$language" "$port" &
     trap stop_jobs EXIT
     wait $! || failed=1
-    wait $regions || failed=1
-    cat regions.log
+    wait $conformance || failed=1
+    cat conformance.log
     exit $failed
 }
 
@@ -66,7 +68,7 @@ check_python() {
     # Compiled modules make the many starts of the projection cheap.
     unset PYTHONDONTWRITEBYTECODE
     # gRPC would log each wrong certificate that the cases use.
-    GRPC_VERBOSITY=NONE run_cases venv/bin/python python 21100
+    GRPC_VERBOSITY=NONE run_cases venv/bin/python python 21100 venv/bin/python "$suite/python/adapter.py"
 }
 
 tools=$work/client/typescript/node_modules
@@ -80,13 +82,13 @@ check_typescript() {
         express@5.3.0 pg@8.23.1 zod@4.7.0 better-sqlite3@12.6.2 @types/better-sqlite3@9.6.0
     code js "$guides/web-applications.md" >web_shop.mjs
     tour ts typescript >readme.mts
-    cp ../jepsen/clients/cases/{*.mts,applications.mjs,typed.mjs} .
+    cp ../jepsen/clients/cases/{applications.mjs,typed.mjs} "$suite"/typescript/*.mts .
     "${tsc[@]}" ./*.mts
-    run_cases python3 typescript 21120
+    run_cases python3 typescript 21150 node adapter.mjs
 }
 
 # All mostly wait, so they run at the same time.
-python3 -u jepsen/clients/cases/check_regions.py rust 21180 >rust.log 2>&1 &
+python3 "$suite/run.py" --port 21210 --without wrong-arguments -- "$ANABRANCH_EXAMPLES/conformance_adapter" >rust.log 2>&1 &
 rust=$!
 check_python >python.log 2>&1 &
 python=$!

@@ -2,60 +2,18 @@
 
 scripts/clients.sh prepares the current folder, and runs this.
 """
-import json
 import os
 import re
-import select
 import signal
 import sys
 from pathlib import Path
 from subprocess import check_call, check_output
 
-from cluster import BINARY, SOON, Cluster, running, succeeds
+from cluster import BINARY, SOON, Cluster, Regions, running, succeeds
 from projections import check_projections, postgres_server
 from web import check_sessions, check_webhook
 
 HERE = Path(__file__).parent
-
-
-def perform(step, cluster, client):
-    """Injects a fault, or passes the step on to the client's process. Returns the result."""
-    match step["do"]:
-        case "start":
-            cluster.start(step["region"])
-        case "stop":
-            cluster.kill(step["region"])
-        case "kill":
-            cluster.kill_node("eu", 1)
-        case "operator":
-            flags = cluster.endpoint_flags("eu", cluster.ports["eu"][:1])
-            for command in step["runs"]:
-                check_output([BINARY, *command.split(), *flags], input="correct hörse".encode(), timeout=SOON)
-        case "mute":
-            for pipe in cluster.relay.answers:
-                pipe.muted = True
-        case "break":
-            for pipe in cluster.relay.answers:
-                pipe.bytes_left = step["bytes"]
-        case call:
-            if call == "connect":
-                step["endpoints"] = cluster.endpoints[step["to"]]
-            print(json.dumps(step), file=client.stdin, flush=True)
-            assert select.select([client.stdout], [], [], SOON)[0], f"this took too long: {step}"
-            return json.loads(client.stdout.readline() or '{"error": "the process has ended"}')
-    return {}
-
-
-def check_cases(cluster, program, steps):
-    with running(program, steps) as client:
-        for name, case in json.loads((HERE / "cases.json").read_bytes()).items():
-            for step in [{"do": "connect", "to": "eu"}, *case]:
-                wanted = {"error": None} | step.pop("gives", {})
-                result = {"error": None} | perform(step, cluster, client)
-                assert wanted.items() <= result.items(), f"{name}: {step} gave {result}, not {wanted}"
-            print("ok ", name)
-        client.stdin.close()
-        assert client.wait(SOON) == 0
 
 
 def check_readme(cluster, program, file):
@@ -144,12 +102,28 @@ def check_typed(program: str, file: Path | str) -> None:
     print("ok  typed events are read as they were written, or are refused")
 
 
+def check_conditions(program: str, scripts: list[str], port: int) -> None:
+    """Runs scripts against regions of their own, which have no access control."""
+    with Regions("pair", port, sizes={"eu": 1, "us": 1}) as cluster:
+        cluster.start(*cluster.ports)
+        # A home can be declared only when the regions have found each other.
+        cluster.must("eu", "append", "settle-1", "Settled", "--regions=2", f"--within={min(SOON, 60)}")
+        eu, us = cluster.ports["eu"][0], cluster.ports["us"][0]
+        endpoints = [f"http://127.0.0.1:{each}" for each in (eu, us, eu + 3)]
+        for script in scripts:
+            check_call([program, HERE / script, *endpoints], timeout=3 * SOON)
+            print("ok ", script)
+
+
 def main(language, port):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    if language == "python":
+        check_conditions(sys.executable, ["dcb.py", "dcb_recorder.py"], int(port))
+    else:
+        check_conditions("node", ["dcb.mjs"], int(port))
     with Cluster(int(port)) as cluster:
         cluster.start("eu", "us")
         if language == "python":
-            check_cases(cluster, sys.executable, HERE / "steps.py")
             check_readme(cluster, sys.executable, "readme.py")
             check_groups(cluster, sys.executable, "groups.py")
             check_slips(cluster, sys.executable, "slips.py")
@@ -161,7 +135,6 @@ def main(language, port):
             check_applications(cluster, sys.executable, HERE / "applications.py")
             check_webhook(cluster)
         else:
-            check_cases(cluster, "node", "steps.mjs")
             check_readme(cluster, "node", "readme.mjs")
             check_groups(cluster, "node", "groups.mjs")
             check_slips(cluster, "node", "slips.mjs")

@@ -1,4 +1,4 @@
-"""Real nodes on this machine, and a relay that loses answers. All files are in the current folder."""
+"""Real nodes on this machine, and a pipe that can lose data."""
 import math
 import shutil
 import socket
@@ -33,12 +33,9 @@ class Cluster(Regions):
     def __init__(self, port, folder="."):
         issuer = 'issuer = "https://login.example", audience = "anabranch", keys-file = "jwks.json", roles-claim = "roles"'
         super().__init__("cases", port, sizes={"eu": 3, "us": 1}, settings=f"access.issuers.corp = {{{issuer}}}", folder=folder)
-        self.relay = Relay()
         self.endpoints = {
             "eu": [f"https://localhost:{each}" for each in self.ports["eu"]],
             "us": [f"http://127.0.0.1:{each}" for each in self.ports["us"]],
-            "relay": [f"https://localhost:{self.relay.listen(each)}" for each in self.ports["eu"]],
-            "nobody": ["https://localhost:1"],
         }
         # The region's certificate may do everything.
         for end in [".pem", "-key.pem"]:
@@ -55,27 +52,6 @@ class Cluster(Regions):
             return super().endpoint_flags(region, ports)
         files = [f"--ca={self.folder}/ca.pem", f"--cert={self.folder}/app.pem", f"--key={self.folder}/app-key.pem"]
         return ["--endpoint", ",".join(f"https://localhost:{port}" for port in ports), *files]
-
-
-class Relay:
-    """TCP proxy in front of nodes. `answers` has the pipe towards the client of each connection."""
-
-    def __init__(self):
-        self.answers = []
-
-    def listen(self, target):
-        """Returns a new port that leads to the port `target`."""
-        listener = socket.create_server(("127.0.0.1", 0))
-        Thread(target=self.accept, args=(listener, target), daemon=True).start()
-        return listener.getsockname()[1]
-
-    def accept(self, listener, target):
-        while True:
-            client, _ = listener.accept()
-            with suppress(ConnectionError):
-                node = socket.create_connection(("127.0.0.1", target))
-                self.answers.append(Pipe(node, client))
-                Pipe(client, node)
 
 
 class Pipe:

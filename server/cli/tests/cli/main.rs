@@ -6,7 +6,6 @@ mod archive;
 mod backup;
 mod bad_days;
 mod classes;
-mod client_cases;
 mod clocks;
 mod compression;
 mod conflicts;

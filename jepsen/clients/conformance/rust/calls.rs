@@ -5,44 +5,15 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use anabranch_client::{
-    Append, Client, Dot, Event, Expect, Filter, FoundConflict, From as Start, HandOver,
-    HomedCategory, Operation, Policy, ReadError, Regions, Rule, Scope, event,
+    Client, Comparison, Dot, Event, FoundConflict, HandOver, HomedCategory, Operation, Policy,
+    Query, ReadError, Rule, Scope, event,
 };
 use anyhow::Result;
 use futures_util::future::try_join_all;
 use serde_json::{Value as Json, json};
 
-/// Step of the table. Indexing gives an option.
-pub struct Step(pub Json);
-
-impl std::ops::Index<&str> for Step {
-    type Output = Json;
-
-    fn index(&self, option: &str) -> &Json {
-        &self.0["options"][option]
-    }
-}
-
-impl Step {
-    pub fn name(&self) -> &str {
-        self.0["do"].as_str().unwrap()
-    }
-    pub fn arg(&self, nth: usize) -> &Json {
-        &self.0["args"][nth]
-    }
-    pub fn text(&self, nth: usize) -> &str {
-        self.arg(nth).as_str().unwrap_or_default()
-    }
-    pub fn number(&self, nth: usize) -> u64 {
-        self.arg(nth).as_u64().unwrap()
-    }
-    pub fn option(&self, name: &str) -> &str {
-        self[name].as_str().unwrap_or_default()
-    }
-    pub fn seconds(&self, option: &str, default: f64) -> Duration {
-        Duration::from_secs_f64(self[option].as_f64().unwrap_or(default))
-    }
-}
+use crate::requests::{aggregate, expected, read};
+use crate::step::{Step, items, texts};
 
 pub async fn call(client: &Client, step: &Step) -> Result<Json> {
     let name = step.text(0);
@@ -52,6 +23,9 @@ pub async fn call(client: &Client, step: &Step) -> Result<Json> {
         "tombstone" => drop(client.tombstone(name).await?),
         "truncate" => client.truncate(name, step.number(1)).await?,
         "forget" => drop(client.forget(name).await?),
+        "define" if step["force"] == true => {
+            client.define_forced(step.arg(0).to_string()).await?;
+        }
         "define" => drop(client.define(step.arg(0).to_string()).await?),
         "classes.declare" => drop(classes.declare(name, step.text(1)).await?),
         "classes.end" => drop(classes.end(name, None).await?),
@@ -75,10 +49,10 @@ pub async fn call(client: &Client, step: &Step) -> Result<Json> {
             client.set_retention(scope, Rule { max_events, max_age_ms }).await?;
         }
         "operate" => {
-            let operation = Operation::from_json(step.arg(1)[0].as_object().unwrap().clone());
+            let operation = |each: &Json| Operation::from_json(each.as_object().unwrap().clone());
             client
                 .aggregate(name)
-                .operate([operation])
+                .operate(items(step.arg(1)).map(operation))
                 .own_rights_only(step["own_rights_only"] == true)
                 .await?;
         }
@@ -108,9 +82,16 @@ async fn ask(client: &Client, step: &Step) -> Result<Json> {
     let name = step.text(0);
     let classes = client.classes();
     Ok(match step.name() {
-        "append" => json!({ "region": append(client, step).await?.region() }),
-        "read" => read(client, step).await?.iter().map(of_event).collect(),
+        "flood" => {
+            let spawn = |_| tokio::spawn(client.append(name, event("A")).into_future());
+            for appended in try_join_all((0..step.number(1)).map(spawn)).await? {
+                appended?;
+            }
+            client.read_stream(name).collect().await?.len().into()
+        }
+        "read" => read(client, step).collect().await?.iter().map(of_event).collect(),
         "data" => read(client, step)
+            .collect()
             .await?
             .iter()
             .map(Event::json::<Json>)
@@ -121,7 +102,8 @@ async fn ask(client: &Client, step: &Step) -> Result<Json> {
                 .map(|rule| json!({ "category": rule.category, "regions": rule.regions }))
                 .collect()
         }
-        "aggregate" => json!({ "value": client.aggregate(name).get().await?.value }),
+        "aggregate" => json!({ "value": aggregate(client, step).get().await?.value }),
+        "query" => query(client, step).await?,
         "classes.await_all" => {
             json!(classes.await_all(name, Duration::from_secs(step.number(1))).await?)
         }
@@ -161,56 +143,28 @@ async fn ask(client: &Client, step: &Step) -> Result<Json> {
     })
 }
 
-pub fn append(client: &Client, step: &Step) -> Append {
-    let new = |kind| match step["subject"].as_str() {
-        Some(subject) => event(kind).payload("{}").subject(subject),
-        None => event(kind).payload("{}"),
-    };
-    let events: Vec<_> = (1..).map_while(|nth| step.arg(nth).as_str()).map(new).collect();
-    let append = client
-        .append(step.text(0), events)
-        .expect(expected(step))
-        .acknowledge(Regions(step["regions"].as_u64().unwrap_or(1) as u32), Duration::from_secs(60))
-        .timeout(step.seconds("timeout", 60.0))
-        .expect_elsewhere(step["expect_elsewhere"] == true)
-        .retry_elsewhere(step["retry_elsewhere"] == true)
-        .fail_fast(step["fail_fast"] == true);
-    match step["first_sent_ago"].as_u64() {
-        Some(ago) => append.first_sent(Duration::from_secs(ago)),
-        None => append,
+async fn query(client: &Client, step: &Step) -> Result<Json> {
+    let whole = client.query(step.text(0)).top(step.count("top"));
+    let mut query = texts(&step["select"]).into_iter().fold(whole, Query::select);
+    for condition in items(step.arg(1)) {
+        let field = condition[0].as_str().unwrap();
+        query = query.where_(field, Comparison::Greater, condition[2].clone());
     }
-}
-
-fn expected(step: &Step) -> Expect {
-    match &step["expect"][step.text(0)] {
-        Json::Null => Expect::Any,
-        other => other.as_u64().map_or(Expect::NoStream, Expect::Revision),
+    let mut all = query.all();
+    let mut found = Vec::new();
+    while let Some(aggregate) = all.next().await.transpose()? {
+        found.push(json!({ "stream": aggregate.stream, "value": aggregate.value }));
     }
-}
-
-async fn read(client: &Client, step: &Step) -> Result<Vec<Event>> {
-    let mut read = match step["stream"].as_str() {
-        Some(stream) => client.read_stream(stream),
-        None => client.read_category(step.option("category")),
-    };
-    if let Some(types) = step["types"].as_array() {
-        read = read.filter(Filter::new().types(types.iter().filter_map(Json::as_str)));
-    }
-    if let Some(revision) = step["from_revision"].as_u64() {
-        read = read.from(Start::Revision(revision));
-    }
-    if step["with_conflicts"] == true {
-        read = read.with_conflicts();
-    }
-    if let Some(required) = step["payloads_required"].as_bool() {
-        read = read.payloads_required(required);
-    }
-    Ok(read.collect().await?)
+    Ok(found.into())
 }
 
 fn of_event(event: &Event) -> Json {
     json!({
+        "stream": event.stream,
         "type": event.kind,
+        "id": event.id().to_string(),
+        "metadata": event.metadata,
+        "tags": event.tags().collect::<Vec<_>>(),
         "payload": String::from_utf8_lossy(&event.payload),
         "is_forgotten": event.is_forgotten(),
         "withheld": event.withheld().map(|one| json!({ "type": one.kind, "regions": one.regions })),
