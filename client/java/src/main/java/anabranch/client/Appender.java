@@ -89,36 +89,14 @@ final class Appender {
             if (attempts.doubted != null || request.getFirstSentMsAgo() != 0) {
                 request.setFirstSentMsAgo(request.getFirstSentMsAgo() + Times.since(key.began) / Times.MILLISECOND + 1);
             }
-            return written(node.appends.send(request.build(), attempts.limit));
+            return node.appends.send(request.build(), attempts.limit);
         }).thenApply(written -> {
-            Appended appended = accept(written.answer, key.request, tokens, attempts.region);
-            if (written.isShort) {
+            Appended appended = accept(written.answer(), key.request, tokens, attempts.region);
+            if (written.isShort()) {
                 throw new RegionsShortException(appended);
             }
             return appended;
         });
-    }
-
-    private record Written(AppendResponse answer, boolean isShort) {}
-
-    /** Counts an append in too few regions as an answer. Failing the result fails the attempt too. */
-    private static CompletableFuture<Written> written(CompletableFuture<AppendResponse> attempt) {
-        var written = new CompletableFuture<Written>();
-        attempt.whenComplete((answer, error) -> {
-            if (error == null) {
-                written.complete(new Written(answer, false));
-            } else if (error instanceof Failure failure && failure.refusal.getRegionsShort().hasAppended()) {
-                written.complete(new Written(failure.refusal.getRegionsShort().getAppended(), true));
-            } else {
-                written.completeExceptionally(error);
-            }
-        });
-        written.whenComplete((value, error) -> {
-            if (error != null) {
-                attempt.completeExceptionally(error);
-            }
-        });
-        return written;
     }
 
     private Appended accept(AppendResponse answer, AppendRequest request, Tokens sent, Region region) {

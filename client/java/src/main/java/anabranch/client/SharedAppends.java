@@ -45,6 +45,9 @@ final class SharedAppends {
     private volatile boolean hasSucceeded;
     private volatile long refusedAt = System.nanoTime() - REFUSED_FOR;
 
+    /** Append that a node has written, perhaps in too few regions. */
+    record Written(AppendResponse answer, boolean isShort) {}
+
     private record Waiting(AppendRequest request, CompletableFuture<AppendResponse> answer) {}
 
     SharedAppends(Node node, Threads threads) {
@@ -52,16 +55,30 @@ final class SharedAppends {
         this.threads = threads;
     }
 
-    CompletableFuture<AppendResponse> send(AppendRequest request, long limit) {
+    /** Makes one attempt. Failing the result cancels a call that is not shared. */
+    CompletableFuture<Written> send(AppendRequest request, long limit) {
         boolean shares = running.get() >= SHARE_FROM && hasSucceeded && Times.since(refusedAt) >= REFUSED_FOR
                 && request.getSerializedSize() <= BYTES_MAX;
         var answer = shares ? share(request, limit) : node.ask(EventsGrpc.getAppendMethod(), request, limit);
+        var written = new CompletableFuture<Written>();
         running.incrementAndGet();
         answer.whenComplete((appended, error) -> {
             running.decrementAndGet();
             hasSucceeded = error == null;
+            if (error == null) {
+                written.complete(new Written(appended, false));
+            } else if (error instanceof Failure failure && failure.refusal.getRegionsShort().hasAppended()) {
+                written.complete(new Written(failure.refusal.getRegionsShort().getAppended(), true));
+            } else {
+                written.completeExceptionally(error);
+            }
         });
-        return answer;
+        written.whenComplete((value, error) -> {
+            if (error != null) {
+                answer.completeExceptionally(error);
+            }
+        });
+        return written;
     }
 
     private CompletableFuture<AppendResponse> share(AppendRequest request, long limit) {
