@@ -18,8 +18,10 @@ PLACES = {
     "client/typescript/package.json": NPM,
     "client/typescript/package-lock.json": NPM,
     "client/python/pyproject.toml": r'^version = "',
+    "client/java/pom.xml": r"<artifactId>anabranch-client</artifactId>\s+<version>",
     "deploy/helm/anabranch/Chart.yaml": r"^(?:version|appVersion): ",
     "docs/start/installing.md": r'anabranch[a-z-]*(?:-| = ")',
+    "docs/reference/java-client.md": r"anabranch-client(?:-|</artifactId>\s+<version>)",
     "docs/deploy/kubernetes.md": r"/anabranch:",
 }
 
