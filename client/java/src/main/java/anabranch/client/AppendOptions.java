@@ -117,11 +117,16 @@ public final class AppendOptions {
         return timeout == 0 ? usual : timeout;
     }
 
+    boolean hasExpectations() {
+        return request.getExpectationsCount() > 0;
+    }
+
     AppendRequest.Builder toRequest() {
         AppendRequest.Builder builder = request.toBuilder();
         if (isStrict) {
-            builder.getExpectationsBuilderList().stream()
-                    .filter(Expectation.Builder::hasCondition).forEach(it -> it.getConditionBuilder().setStrict(true));
+            builder.getExpectationsBuilderList().stream().filter(Expectation.Builder::hasCondition).findAny()
+                    .orElseThrow(() -> new IllegalArgumentException("strict needs a condition, or an update by query"))
+                    .getConditionBuilder().setStrict(true);
         }
         return builder;
     }

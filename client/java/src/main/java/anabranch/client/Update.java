@@ -24,7 +24,7 @@ final class Update {
 
     Update(Calls calls, Appender appender, Read read, AppendOptions options) {
         var rest = read.request.toBuilder().clearStream().clearQuery().clearUpcast().build();
-        if (rest.getSerializedSize() > 0 || options.toRequest().getExpectationsCount() > 0) {
+        if (rest.getSerializedSize() > 0 || options.hasExpectations()) {
             throw new IllegalArgumentException("update reads a whole stream or query, and sets the expectation itself");
         }
         this.calls = calls;

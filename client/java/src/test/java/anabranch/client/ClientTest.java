@@ -165,6 +165,14 @@ class ClientTest {
     }
 
     @Test
+    void makesOnlyAConditionStrict() throws InterruptedException {
+        var strict = AppendOptions.defaults().strict();
+        client.appendAsync(List.of(EVENT), strict.condition(EventQuery.all(), ByteString.EMPTY));
+        assertTrue(next(node.appends).request().getExpectations(0).getCondition().getStrict());
+        assertThrows(IllegalArgumentException.class, () -> client.append(List.of(EVENT), strict.expectExists("order-1")));
+    }
+
+    @Test
     void sendsNoPasswordWithoutTls() {
         var builder = Client.builder().region("eu", "http://127.0.0.1:1").password("ada", "correct horse");
         assertThrows(IllegalArgumentException.class, builder::build);
