@@ -726,7 +726,7 @@ components:
       required: [category, fields]
       properties:
         category: {$ref: "#/components/schemas/Name"}
-        version: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
+        version: {type: integer, format: int64, minimum: 1, maximum: 4294967295, description: "Must be given. The first version is 1."}
         fields: {type: object}
         "on": {type: object}
         losers: {type: string, enum: [count, ignore], description: "Treatment of events that lose a conflict."}
