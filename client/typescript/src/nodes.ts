@@ -1,4 +1,6 @@
 // Connections to the nodes of one region.
+import { isIP } from "node:net";
+import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { Client as Node, credentials, Metadata } from "@grpc/grpc-js";
 import { Appender } from "./appender.js";
 import { Format } from "./format.js";
@@ -22,8 +24,13 @@ const OPTIONS = {
 function connect(endpoint: string, { tls, login }: ClientOptions): Node {
   const [scheme, address] = endpoint.replace(/\/$/, "").split("://");
   if (scheme === "https") {
-    const secure = credentials.createSsl(tls?.ca, tls?.key, tls?.cert);
-    return new Node(address, login ? secure.compose(ofCalls(login)) : secure, OPTIONS);
+    // gRPC sends the host as the server name of TLS, which must not be an IP address. So a placeholder is sent
+    // instead. The certificate must still name the address.
+    const host = address.replace(/:\d+$/, "").replace(/^\[|\]$/g, "");
+    const verify = { checkServerIdentity: (_: string, cert: PeerCertificate) => checkServerIdentity(host, cert) };
+    const secure = credentials.createSsl(tls?.ca, tls?.key, tls?.cert, isIP(host) ? verify : {});
+    const options = isIP(host) ? { ...OPTIONS, "grpc.ssl_target_name_override": "ip-address.invalid" } : OPTIONS;
+    return new Node(address, login ? secure.compose(ofCalls(login)) : secure, options);
   }
   if (scheme === "http" && !tls && !login) return new Node(address, credentials.createInsecure(), OPTIONS);
   throw new TypeError(`${endpoint} must begin with https://, or with http:// if there is no tls and no login`);
