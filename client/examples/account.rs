@@ -30,8 +30,8 @@ async fn main() -> anyhow::Result<()> {
     let home = client.status().await?.region;
 
     // This is needed once, for all regions.
-    client.classes().declare("account", &home).await?;
-    let missing = client.classes().await_all("account", Duration::from_secs(30)).await?;
+    client.homes().declare("account", &home).await?;
+    let missing = client.homes().await_all("account", Duration::from_secs(30)).await?;
     ensure!(missing.is_empty(), "these regions have not confirmed the home: {missing:?}");
     client.define(ACCOUNT).await?;
     client.append("account-ada", event("Deposited").json(&json!({ "amount": 50 }))?).await?;

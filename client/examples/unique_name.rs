@@ -22,8 +22,8 @@ async fn main() -> anyhow::Result<()> {
 
     // This is needed once, for all regions. Until all regions have confirmed the home, it refuses appends
     // with conditions.
-    client.classes().declare("name", &home).await?;
-    let missing = client.classes().await_all("name", Duration::from_secs(30)).await?;
+    client.homes().declare("name", &home).await?;
+    let missing = client.homes().await_all("name", Duration::from_secs(30)).await?;
     ensure!(missing.is_empty(), "these regions have not confirmed the home of names: {missing:?}");
     for by in ["ada@example.com", "eve@example.com"] {
         println!("the name ada for {by}: {}", take_name(&client, "ada", by).await?);

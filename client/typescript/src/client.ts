@@ -65,7 +65,7 @@ export class Client {
     return this.using(this.calls.withSession(token));
   }
 
-  /** Removes lost events from the session, and from a copy of `cursor`. */
+  /** Removes lost events from the session, and from a copy of `cursor`. Without a cursor, only the session changes. */
   async giveUp(options: GiveUpOptions = {}): Promise<GivenUp> {
     check.giveUpOptions("options", options);
     const givenUp = await this.calls.giveUp(options);
@@ -115,7 +115,8 @@ export class Client {
 
   /**
    * Reads a stream, and appends the events that `decide` returns for it. Returns null if there are none.
-   * If the stream has changed in between, this begins again. After the time-out it throws `Conflict`.
+   * If the stream has changed in between, this begins again, so keep side effects out of `decide`.
+   * After the time-out it throws `Conflict`. It never decides again after `Unknown`.
    * It throws `Withheld` if the region lacks a payload.
    * A query in place of the stream is read, and becomes the `condition` of the append, with `strict`.
    * With a `cache`, `decide` gets the stream's state, and must not change it. Only new events are then read.
@@ -258,6 +259,10 @@ export class Client {
    * Calls `handler` for the events of a group. Reconnects without a time limit until `stop` is aborted.
    * If the handler returns, the event is done. `Park` parks it, `RetryAfter` delays it, and any other error retries it.
    * After `stop`, this settles the present events and leaves the group. If no node answers then, it throws `Unavailable`.
+   *
+   * An error of the handler is not printed, but kept as the reason. The group's time-out retries an event, but does not
+   * end its handler. If a handler blocks the event loop for 10 s, its consumer counts as gone. A generator function makes
+   * this throw a `TypeError`, and its event stays in the group.
    */
   async consume(
     group: string,
@@ -449,6 +454,11 @@ export class Client {
   }
 
   /** Returns the calls that manage the homes of categories. */
+  homes(): Classes {
+    return this.classes();
+  }
+
+  /** Earlier name of `homes`. */
   classes(): Classes {
     return new Classes(this.calls);
   }

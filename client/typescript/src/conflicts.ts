@@ -36,6 +36,8 @@ export interface FoundConflict {
   against: EventRun[];
   policy: string;
   /** Outcome for `events`. */
+  outcome?: Standing;
+  /** Earlier name of `outcome`. */
   standing?: Standing;
   winner?: Dot;
   /** Place after this conflict, for `Conflicts.feed`. */
@@ -111,6 +113,7 @@ function toConflicts(page: ListConflictsResponse__Output): FoundConflict[] {
     events: toRun(events!),
     against: against.map(toRun),
     policy,
+    outcome: STANDINGS[standing],
     standing: STANDINGS[standing],
     winner: winner ? toDot(winner.origin!, winner.seq) : undefined,
     cursor,

@@ -115,7 +115,12 @@ export class DevStore {
     return this.command("start", region);
   }
 
-  /** Gives up a region that is killed or cut off, for good. Events that only it holds are lost. */
+  /** Force-removes a region that is killed or cut off, for good. Events that only it holds are lost. */
+  remove(region: string): Promise<void> {
+    return this.seal(region);
+  }
+
+  /** Earlier name of `remove`. */
   seal(region: string): Promise<void> {
     return this.command("seal", region);
   }

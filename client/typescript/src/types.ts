@@ -108,7 +108,7 @@ export interface Selection {
   order?: "regional" | "global";
   /** True: old events come in the newest form of their schema. `types` matches old and new types. */
   upcast?: boolean;
-  /** True: each event that has concurrent events has a `standing`. */
+  /** True: each event that has concurrent events has an `outcome`. */
   withConflicts?: boolean;
   /**
    * If the region does not hold a payload, true throws `Withheld` at that event, and false gives a placeholder.
@@ -221,6 +221,8 @@ export interface Event extends Required<Omit<NewEvent, "tags">> {
   /** Set in every event from the store. */
   dot?: Dot;
   /** With `withConflicts`, if the event has concurrent events. */
+  outcome?: Standing;
+  /** Earlier name of `outcome`. */
   standing?: Standing;
   /** True if the payload is empty because its subject is forgotten. */
   isForgotten?: boolean;

@@ -42,6 +42,7 @@ class AsyncClasses:
         self._blocking = blocking
 
     declare = awaited(Classes.declare)
+    move = awaited(Classes.move)
     hand_over = awaited(Classes.hand_over)
     end = awaited(Classes.end)
     get = awaited(Classes.get)
@@ -50,7 +51,13 @@ class AsyncClasses:
 
 
 class AsyncClient:
-    """`Client` for asyncio, with the same options and calls. The outcome of a cancelled write is unknown."""
+    """`Client` for asyncio, with the same options and calls. The outcome of a cancelled write is unknown.
+
+    A call that waits holds no thread. Only an open read, a subscription and a concurrent handler take one each.
+    Up to 64 calls of one method run at a time, not counting those that wait long.
+
+    Your handlers and `decide` run in your event loop. Cancel a task to end its subscription or its `consume`.
+    """
 
     def __init__(self, endpoints: Sequence[str], **options: Any) -> None:
         self._blocking = Client(endpoints, **options)
@@ -107,8 +114,12 @@ class AsyncClient:
         """Returns the calls that list and resolve conflicts."""
         return AsyncConflicts(self._blocking.conflicts())
 
-    def classes(self) -> AsyncClasses:
+    def homes(self) -> AsyncClasses:
         """Returns the calls that manage the homes of categories."""
+        return self.classes()
+
+    def classes(self) -> AsyncClasses:
+        """Earlier name of `homes`."""
         return AsyncClasses(self._blocking.classes())
 
     @overload

@@ -51,6 +51,8 @@ class Client:
 
     `region` names that region. If it accepts no connection, or fails for `region_patience`, calls move to the
     `fallback_regions`, in their order. They return when the own region is healthy.
+
+    A client cannot be pickled, so a spawned process makes its own.
     """
 
     def __init__(
@@ -96,6 +98,7 @@ class Client:
         """Removes lost events from the session, and from a copy of `cursor`.
 
         With `missing`, it also removes those that the asked region lacks. If they arrive, readers get them again.
+        Without a cursor, only the session changes.
         """
         if not isinstance(cursor, bytes | None):
             raise TypeError(f"cursor must be bytes, not {type(cursor).__name__}")
@@ -224,7 +227,8 @@ class Client:
     ) -> Appended | None:
         """Reads a stream, and appends the events that `decide` returns for it. Returns None if there are none.
 
-        If the stream has changed in between, this begins again. After the time-out it raises `Conflict`.
+        If the stream has changed in between, this begins again, so keep side effects out of `decide`.
+        After the time-out it raises `Conflict`. It never decides again after `Unknown`.
         It raises `Withheld` if the region lacks a payload. `options` are those of `append`.
 
         A query in place of the stream is read, and becomes the `Condition` of the append, with `strict`.
@@ -300,7 +304,7 @@ class Client:
         """Yields the existing events of a stream, a query, a category, or else of all streams. Limit 0 means all.
 
         With `upcast`, old events come in the newest form of their schema. `types` matches old and new types.
-        With `with_conflicts`, each event that has concurrent events has a `standing`.
+        With `with_conflicts`, each event that has concurrent events has an `outcome`.
 
         If the region does not hold a payload, `payloads_required=True` raises `Withheld` at that event, and False gives
         a placeholder. By default, only the client's own region may send placeholders.
@@ -438,7 +442,11 @@ class Client:
         retries it. After `stop`, this settles the present events and leaves the group. If no node answers then, it
         raises `Unavailable`.
 
-        If the handler returns a coroutine or a future, its result counts. A generator raises `TypeError`.
+        If the handler returns a coroutine or a future, its result counts. A coroutine runs in an event loop of the
+        consumer. A generator raises `TypeError`, and its event stays in the group.
+
+        An exception of the handler is not printed, but kept as the reason. The group's time-out retries an event, but
+        does not end its handler.
 
         `at_once` threads, including the calling one, handle events of different streams at the same time.
         """
@@ -638,8 +646,12 @@ class Client:
         """Returns the calls that list and resolve conflicts."""
         return Conflicts(self._calls)
 
-    def classes(self) -> Classes:
+    def homes(self) -> Classes:
         """Returns the calls that manage the homes of categories."""
+        return self.classes()
+
+    def classes(self) -> Classes:
+        """Earlier name of `homes`."""
         return Classes(self._calls)
 
     def _read(

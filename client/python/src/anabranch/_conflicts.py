@@ -37,12 +37,20 @@ class FoundConflict:
     events: EventRun
     against: list[EventRun]
     policy: str
-    standing: Standing | None  # outcome for `events`
+    standing: Standing | None
+    """Earlier name of `outcome`."""
     winner: Dot | None
-    cursor: bytes = field(repr=False)  # place after this conflict, for `Conflicts.feed`
-    token: bytes = field(repr=False, compare=False)  # events that were known, for `observed` of `Conflicts.resolve`
-    # Set for a breach of a condition. `events` then begins the append, and `against` matches it in this stream.
+    cursor: bytes = field(repr=False)
+    """Place after this conflict, for `Conflicts.feed`."""
+    token: bytes = field(repr=False, compare=False)
+    """Events that were known, for `observed` of `Conflicts.resolve`."""
     breaching_stream: str | None = None
+    """Set for a breach of a condition. `events` then begins the append, and `against` matches it in this stream."""
+
+    @property
+    def outcome(self) -> Standing | None:
+        """The outcome for `events`."""
+        return self.standing
 
 
 class Conflicts:

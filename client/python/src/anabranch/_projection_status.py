@@ -23,15 +23,18 @@ _log = logging.getLogger("anabranch.projection")
 class ProjectionProblem:
     """Reason why a projection does not go on."""
 
-    reason: str  # cause and remedy, without any text of a payload
-    event: Event | None = None  # event at which it has stopped
+    reason: str
+    """Cause and remedy, without any text of a payload."""
+    event: Event | None = None
+    """Event at which it has stopped."""
 
 
 @dataclass(frozen=True)
 class ProjectionStatus:
     """State of the copy of a projection that runs in this process."""
 
-    lag: float  # age in seconds of the oldest event that it has received and not applied; 0 if it is caught up
+    lag: float
+    """Age in seconds of the oldest event that it has received and not applied; 0 if it is caught up."""
     problem: ProjectionProblem | None
     dead_letters: int
 

@@ -44,8 +44,10 @@ class Condition:
     """Condition of an append: no event matches `query`, except those that the cursor `after` covers."""
 
     query: EventQuery
-    after: bytes | None = None  # from a read with this query or a wider one, in any region
-    strict: bool = False  # true: the append is refused unless a home checks it for all regions
+    after: bytes | None = None
+    """From a read with this query or a wider one, in any region."""
+    strict: bool = False
+    """True: the append is refused unless a home checks it for all regions."""
 
     def __post_init__(self) -> None:
         if not isinstance(self.query, EventQuery):

@@ -30,8 +30,10 @@ Comparison = Literal["EQUAL", "NOT_EQUAL", "LESS", "LESS_OR_EQUAL", "GREATER", "
 class Tls:
     """Contents of PEM files, for https addresses."""
 
-    ca: bytes | None = None  # authority of the nodes' certificates; None: the system's authorities
-    cert: bytes | None = None  # certificate of the client, if the nodes ask for one
+    ca: bytes | None = None
+    """Authority of the nodes' certificates; None: the system's authorities."""
+    cert: bytes | None = None
+    """Certificate of the client, if the nodes ask for one."""
     key: bytes | None = field(default=None, repr=False)
 
 
@@ -65,8 +67,10 @@ class NewEvent:
     type: str
     payload: bytes = b""
     metadata: Mapping[str, str] = field(default_factory=dict)
-    id: UUID | None = None  # a second append with this id returns the first result
-    tags: Sequence[str] = ()  # names by which queries find the event; they are not encrypted
+    id: UUID | None = None
+    """A second append with this id returns the first result."""
+    tags: Sequence[str] = ()
+    """Names by which queries find the event; they are not encrypted."""
 
     def __post_init__(self) -> None:
         if self.tags != ():
@@ -101,8 +105,10 @@ def event(
 class Placeholder:
     """Facts about an event whose payload the region that was read does not hold."""
 
-    type: str  # original type of the event
-    regions: list[str]  # the holders of the payload, sorted
+    type: str
+    """Original type of the event."""
+    regions: list[str]
+    """The holders of the payload, sorted."""
 
 
 @dataclass(frozen=True)
@@ -113,13 +119,24 @@ class Event(Lazy):
     type: str
     payload: bytes
     metadata: Mapping[str, str]
-    id: UUID  # the same in every region
-    region: str  # region that wrote the event
+    id: UUID
+    """The same in every region."""
+    region: str
+    """Region that wrote the event."""
     unix_ms: int
-    revision: int  # place in the stream, from 0, in the region that was read
-    position: int  # place in the order that was read
-    dot: Dot | None = field(default=None, compare=False, repr=False)  # set in every event from the store
-    standing: Standing | None = None  # with `with_conflicts`, if the event has concurrent events
+    revision: int
+    """Place in the stream, from 0, in the region that was read."""
+    position: int
+    """Place in the order that was read."""
+    dot: Dot | None = field(default=None, compare=False, repr=False)
+    """Set in every event from the store."""
+    standing: Standing | None = None
+    """Earlier name of `outcome`."""
+
+    @property
+    def outcome(self) -> Standing | None:
+        """With `with_conflicts`, if the event has concurrent events: `kept`, `won`, `lost` or `open`."""
+        return self.standing
 
     @property
     def tags(self) -> list[str]:
@@ -178,12 +195,18 @@ class Batch:
     """Next events of a subscription. About once a second, an idle subscription gets a batch without events."""
 
     events: list[Event]
-    cursor: bytes  # place after the last of these events, valid in every region
-    caught_up: bool  # sign that all existing events were delivered
-    blocked_by: list[str]  # regions that the global order waits for
-    region: str = ""  # the client's name for the region that sent the batch
-    cut_off_from: list[str] = field(default_factory=list)  # with `with_health`: regions whose events do not arrive
-    problem: str = ""  # with `with_health`: reason why no node or no leader answers
+    cursor: bytes
+    """Place after the last of these events, valid in every region."""
+    caught_up: bool
+    """Sign that all existing events were delivered."""
+    blocked_by: list[str]
+    """Regions that the global order waits for."""
+    region: str = ""
+    """The client's name for the region that sent the batch."""
+    cut_off_from: list[str] = field(default_factory=list)
+    """With `with_health`: regions whose events do not arrive."""
+    problem: str = ""
+    """With `with_health`: reason why no node or no leader answers."""
 
 
 @dataclass(frozen=True)
@@ -191,29 +214,39 @@ class Delivery:
     """Event that a member of a consumer group has to handle."""
 
     event: Event
-    attempt: int  # from 1
+    attempt: int
+    """From 1."""
     group: str
-    receipt: bytes  # right to settle the event
+    receipt: bytes
+    """Right to settle the event."""
 
 
 @dataclass(frozen=True)
 class Appended:
     """Append that was acknowledged."""
 
-    revisions: dict[str, int]  # last revision of each stream that was written
-    position: int  # regional position of the first event
-    regions: int  # number of regions that are known to hold the events
-    repeated: bool  # true if an earlier attempt wrote the events
-    region: str = ""  # the client's name for the region that answered
-    inserted: tuple[str, ...] = field(default=(), repr=False)  # ids of the list elements that its operations have inserted
+    revisions: dict[str, int]
+    """Last revision of each stream that was written."""
+    position: int
+    """Regional position of the first event."""
+    regions: int
+    """Number of regions that are known to hold the events."""
+    repeated: bool
+    """True if an earlier attempt wrote the events."""
+    region: str = ""
+    """The client's name for the region that answered."""
+    inserted: tuple[str, ...] = field(default=(), repr=False)
+    """Ids of the list elements that its operations have inserted."""
 
 
 @dataclass(frozen=True)
 class GivenUp:
     """Result of `Client.give_up`."""
 
-    cursor: bytes | None  # the given cursor without the lost events
-    lost: list[LostEvents]  # events that the session or the cursor had covered
+    cursor: bytes | None
+    """The given cursor without the lost events."""
+    lost: list[LostEvents]
+    """Events that the session or the cursor had covered."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -232,13 +265,18 @@ class Aggregate:
     """State of a stream, computed from its events."""
 
     stream: str
-    version: int  # version of the definition
-    value: dict[str, Any]  # fractions are rounded to floats; `exact` has every digit
+    version: int
+    """Version of the definition."""
+    value: dict[str, Any]
+    """Fractions are rounded to floats; `exact` has every digit."""
     events: int
-    bad_events: int  # events that the definition does not fit
-    token: bytes = field(compare=False)  # events that the value includes, for `observed` of `Client.prepare`
+    bad_events: int
+    """Events that the definition does not fit."""
+    token: bytes = field(compare=False)
+    """Events that the value includes, for `observed` of `Client.prepare`."""
     _text: str = field(default="", compare=False, repr=False)
-    exists: bool = field(default=True, compare=False)  # false if the stream has no events, or only deleted ones
+    exists: bool = field(default=True, compare=False)
+    """False if the stream has no events, or only deleted ones."""
 
     @property
     def exact(self) -> dict[str, Any]:
@@ -250,7 +288,11 @@ class Aggregate:
 class ChangePage:
     """Aggregates that may have changed since a cursor. Apply them to your copy, and save the cursor in the same step."""
 
-    aggregates: list[Aggregate]  # remove those that do not exist, and store the others
-    cursor: bytes  # place after them, in every region
-    reset: bool  # true if the copy must be emptied first
-    caught_up: bool  # false if more changes wait
+    aggregates: list[Aggregate]
+    """Remove those that do not exist, and store the others."""
+    cursor: bytes
+    """Place after them, in every region."""
+    reset: bool
+    """True if the copy must be emptied first."""
+    caught_up: bool
+    """False if more changes wait."""

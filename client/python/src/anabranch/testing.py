@@ -113,8 +113,12 @@ class DevStore:
         """Starts a killed region again. Its nodes serve a moment later."""
         self._command("start", region)
 
+    def remove(self, region: str) -> None:
+        """Force-removes a region that is killed or cut off, for good. Events that only it holds are lost."""
+        self.seal(region)
+
     def seal(self, region: str) -> None:
-        """Gives up a region that is killed or cut off, for good. Events that only it holds are lost."""
+        """Earlier name of `remove`."""
         self._command("seal", region)
 
     def _command(self, *words: str) -> None:

@@ -19,6 +19,9 @@ from blocking import InThreads
 from google.protobuf.message import Message
 from shop import Shop
 
+# Steps that have the earlier name of a call. The new name calls the earlier one.
+RENAMED = {"classes.hand_over": "homes.move", "store.seal": "store.remove"}
+
 
 class Steps:
     """A step without a method here is the call of the same name."""
@@ -214,7 +217,7 @@ class Steps:
         await self.client.abort(self.ticket)
 
     async def perform(self, step: dict[str, Any]) -> object:
-        owner, _, name = step["do"].rpartition(".")
+        owner, _, name = RENAMED.get(step["do"], step["do"]).rpartition(".")
         if owner:
             target = getattr(self, owner, None) or getattr(self.client, owner)()
         else:
@@ -263,8 +266,9 @@ def plain(value: Any) -> object:
     if isinstance(value, Message):
         return {field.name: list(each) if field.is_repeated else each for field, each in value.ListFields()}
     if isinstance(value, Event):
-        names = ["stream", "type", "payload", "tags", "region", "withheld", "is_forgotten", "standing", "dot"]
-        return {name: getattr(value, name) for name in names} | {"id": str(value.id), "metadata": dict(value.metadata)}
+        names = ["stream", "type", "payload", "tags", "region", "withheld", "is_forgotten", "dot"]
+        others = {"id": str(value.id), "metadata": dict(value.metadata), "standing": value.outcome}
+        return {name: getattr(value, name) for name in names} | others
     return vars(value)
 
 

@@ -13,7 +13,7 @@ THREADS = ThreadPoolExecutor(64)
 
 
 class InThreads:
-    """Makes each call in a thread. It has no `update`, `in_region`, `classes` or `conflicts`."""
+    """Makes each call in a thread. It has no `update`, `in_region`, `homes` or `conflicts`."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
