@@ -357,14 +357,18 @@ fn check_documentation(scrapes: &[Scrape]) {
         let meaning = meaning.trim_end_matches('.');
         writeln!(wanted, "| `{name}` | {kind} | {} | {meaning} |", labels.join(", ")).unwrap();
     }
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics-and-probes.md");
-    let page = std::fs::read_to_string(page).unwrap();
-    let is_metric =
-        |line: &str| ["| `anabranch_", "| `process_"].iter().any(|row| line.starts_with(row));
-    let listed: String =
-        page.lines().filter(|line| is_metric(line)).flat_map(|line| [line, "\n"]).collect();
-    assert!(
-        listed == wanted,
-        "docs/reference/metrics-and-probes.md must have these rows:\n{wanted}"
-    );
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics-and-probes.md");
+    let page = std::fs::read_to_string(path).unwrap();
+    let head = "| name | type | labels | meaning |\n|---|---|---|---|\n";
+    let (before, table) = page.split_once(head).unwrap();
+    let (_, after) = table.split_once("\n\n").unwrap();
+    let wanted = format!("{before}{head}{wanted}\n{after}");
+    if std::env::var_os("ANABRANCH_RECORD").is_some() {
+        std::fs::write(path, wanted).unwrap();
+    } else {
+        assert!(
+            page == wanted,
+            "docs/reference/metrics-and-probes.md is stale; run `just references`"
+        );
+    }
 }
