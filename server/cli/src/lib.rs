@@ -6,4 +6,4 @@ pub mod screen;
 
 pub use anabranch_procedures::history;
 use anabranch_procedures::{date, input, recovered};
-pub use commands::main;
+pub use commands::{definition, main};

@@ -288,7 +288,7 @@ impl Writer<'_> {
     }
 }
 
-/// Returns a request without the ids that `regions recover` has given to its records.
+/// Returns a request without the ids that `regions recover-events` has given to its records.
 fn as_produced<'a>(request: &RequestRef<'a>) -> RequestRef<'a> {
     let mut request = request.clone();
     for event in &mut request.events {

@@ -1,4 +1,4 @@
-//! Knowledge about records that `anabranch regions recover` needs.
+//! Knowledge about records that `anabranch regions recover-events` needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

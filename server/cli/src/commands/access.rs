@@ -9,8 +9,10 @@ use anabranch_server::config::Size;
 use anabranch_server::env::{OsSeeds, Seeds};
 use anabranch_server::gateway::check_password;
 use anyhow::{Result, ensure};
+use serde_json::{Map, Value, json};
 
 use super::connect::{Connect, explain};
+use super::listing::Listing;
 use super::login::new_password;
 use super::print::clean;
 use super::spread::Wanted;
@@ -53,7 +55,7 @@ pub enum Command {
     /// Remove all settings of a user or a role
     Remove(Named),
     /// Show all users and roles
-    List(Connect),
+    List(Listing),
     /// Show whether a user may do something, and which permission allows it
     Explain {
         /// Name of the user
@@ -178,13 +180,16 @@ pub async fn run(command: Command) -> Result<Exit> {
             change(&of.connect, vec![Change { holder: of.holder(), setting, removed }]).await
         }
         Command::Remove(of) => remove(&of.connect, &of.holder()).await,
-        Command::List(connect) => {
-            for of_one in settings(&connect.client().await?)
+        Command::List(listing) => {
+            for of_one in settings(&listing.connect.client().await?)
                 .await?
                 .chunk_by(|one, next| one.holder == next.holder)
             {
                 let words: Vec<_> = of_one.iter().map(|one| one.setting.to_string()).collect();
-                println!("{}", clean(&format!("{}: {}", of_one[0].holder, words.join(", "))));
+                listing.print(
+                    &format!("{}: {}", of_one[0].holder, words.join(", ")),
+                    &as_json(of_one),
+                );
             }
             Ok(Exit::Done)
         }
@@ -199,6 +204,33 @@ pub async fn run(command: Command) -> Result<Exit> {
             );
             Ok(Exit::Done)
         }
+    }
+}
+
+/// Returns the settings of one user or role.
+fn as_json(settings: &[Change]) -> Value {
+    let mut has_password = false;
+    let mut roles = Vec::new();
+    let mut permissions = Vec::new();
+    let mut quotas = Map::new();
+    for one in settings {
+        match &one.setting {
+            Setting::Password(_) => has_password = true,
+            Setting::Role(role) => roles.push(role),
+            Setting::Rule(rule) => {
+                permissions
+                    .push(json!({"verb": rule.verb.to_string(), "streams": rule.streams_text()}));
+            }
+            Setting::Quota(limit, most) => {
+                drop(quotas.insert(limit.to_string(), most.get().into()))
+            }
+        }
+    }
+    match &settings[0].holder {
+        Holder::User(name) => {
+            json!({"user": name, "has_password": has_password, "roles": roles, "quotas": quotas})
+        }
+        Holder::Role(name) => json!({"role": name, "permissions": permissions, "quotas": quotas}),
     }
 }
 

@@ -3,10 +3,9 @@
 use std::io::{ErrorKind, Write};
 
 use anyhow::Context;
-use clap::CommandFactory;
 use clap_complete::Shell;
 
-use super::{Cli, Exit};
+use super::{Exit, help};
 
 /// Print a shell completion script
 #[derive(Debug, clap::Args)]
@@ -18,7 +17,7 @@ pub struct Args {
 pub(super) fn run(args: Args) -> anyhow::Result<Exit> {
     // The generator panics if a write fails, so it writes to memory.
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "anabranch", &mut script);
+    clap_complete::generate(args.shell, &mut help::command(), "anabranch", &mut script);
     match std::io::stdout().write_all(&script) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             Err(error).context("print the script")

@@ -231,7 +231,7 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Replay(parked) => {
             let (group, events, count) = parked.find().await?;
             group.replay(&events).await?;
-            format!("parked events that are handed out again: {count}")
+            format!("parked events that are delivered again: {count}")
         }
         Command::Drop(parked) => {
             let (group, events, count) = parked.find().await?;
@@ -241,7 +241,7 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Reset { group, to } => {
             let client = group.connect.client().await?;
             client.group(group.own()?).reset(to.find(&client).await?).await.map_err(explain)?;
-            format!("{} begins anew", group.name)
+            format!("{} is reset", group.name)
         }
         Command::Savepoint { group, savepoint } => {
             group.open().await?.save(&savepoint).await.map_err(explain)?;

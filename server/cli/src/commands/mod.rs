@@ -18,12 +18,14 @@ mod forget;
 mod give_up;
 mod groups;
 mod health;
+mod help;
 mod import;
 mod init;
 mod kafka;
 mod kept;
 mod keys;
 mod kurrentdb;
+mod listing;
 mod load;
 mod login;
 mod members;
@@ -59,7 +61,7 @@ use std::time::Duration;
 
 use anabranch_procedures::errors::WrongUsage;
 use anabranch_server::config::ConfigError;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use print::clean;
 use tokio::runtime::Builder;
 
@@ -158,11 +160,17 @@ enum Exit {
     Stopped = 4,
 }
 
+/// Returns all commands and their arguments, also the flags that the help leaves out.
+pub fn definition() -> clap::Command {
+    Cli::command()
+}
+
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
     end_with_the_reader();
     // Wrong usage ends here, with code 2.
-    let command = Cli::parse().command;
+    let parsed = Cli::from_arg_matches(&help::command().get_matches());
+    let command = parsed.unwrap_or_else(|error| error.exit()).command;
     let runtime = Builder::new_multi_thread().worker_threads(workers()).enable_all().build();
     let done = runtime.map_err(Into::into).and_then(|runtime| {
         let done = runtime.block_on(run(command));

@@ -85,6 +85,7 @@ pub enum Command {
         #[command(flatten)]
         connect: Connect,
     },
+    #[command(name = "recover-events", alias = "recover")]
     Recover(recover::Args),
     /// Put a region on standby: it refuses appends, but still receives all events, serves reads and votes
     ///
@@ -122,7 +123,7 @@ pub struct End {
     /// Continue although the region is the last holder of some payloads; see docs/manage-data/data-residency.md
     #[arg(long)]
     lose_payloads: bool,
-    /// Fire no timer until `anabranch regions recover` has brought the lost events back, such as a sale that
+    /// Fire no timer until `anabranch regions recover-events` has brought the lost events back, such as a sale that
     /// cancels one. `anabranch timers release` also ends the hold
     #[arg(long)]
     hold_timers: bool,

@@ -7,8 +7,10 @@ use anabranch_core::retention::RetentionPolicy;
 use anabranch_server::config::Span;
 use anabranch_server::env::{Clock, SystemClock};
 use anyhow::Result;
+use serde_json::{Value, json};
 
 use super::connect::{Connect, explain};
+use super::listing::Listing;
 use super::print::clean;
 use super::{Exit, WrongUsage};
 
@@ -38,7 +40,7 @@ pub enum Command {
     /// Remove a retention policy. Deleted events do not come back
     Clear(Streams),
     /// List the retention policies
-    List(Connect),
+    List(Listing),
 }
 
 /// Streams of a rule, and the nodes to ask
@@ -63,18 +65,31 @@ impl Streams {
     async fn set(&self, client: &Client, policy: RetentionPolicy) -> Result<()> {
         let scope = self.scope();
         client.set_retention_policy(scope.clone(), policy).await.map_err(explain)?;
-        show(&scope, policy);
+        println!("{}", clean(&as_text(&scope, policy)));
         Ok(())
     }
 }
 
-fn show(scope: &Scope, RetentionPolicy { rule, max_idle_ms, .. }: RetentionPolicy) {
+fn as_text(scope: &Scope, RetentionPolicy { rule, max_idle_ms, .. }: RetentionPolicy) -> String {
     let events = rule.max_events.map(|most| format!("max-events {most}"));
     let age = rule.max_age_ms.map(|ms| format!("max-age {}", Span::millis(ms.get())));
     let idle = max_idle_ms.map(|ms| format!("max-idle {}", Span::millis(ms.get())));
     let limits =
         [events, age, idle].into_iter().flatten().reduce(|all, one| format!("{all}, {one}"));
-    println!("{}: {}", clean(&scope.to_string()), limits.as_deref().unwrap_or("no rule"));
+    format!("{scope}: {}", limits.as_deref().unwrap_or("no rule"))
+}
+
+fn as_json(scope: &Scope, RetentionPolicy { rule, max_idle_ms, .. }: RetentionPolicy) -> Value {
+    let (kind, name) = match scope {
+        Scope::Category(name) => ("category", name),
+        Scope::Stream(name) => ("stream", name),
+    };
+    json!({
+        kind: name,
+        "max_events": rule.max_events,
+        "max_age_ms": rule.max_age_ms,
+        "max_idle_ms": max_idle_ms,
+    })
 }
 
 /// Runs the subcommand.
@@ -95,10 +110,13 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Clear(streams) => {
             streams.set(&streams.connect.client().await?, RetentionPolicy::default()).await?
         }
-        Command::List(connect) => {
-            let rules = connect.client().await?.retention_policies().await.map_err(explain)?;
-            println!("rules: {}", rules.len());
-            rules.iter().for_each(|(scope, rule)| show(scope, *rule));
+        Command::List(listing) => {
+            let client = listing.connect.client().await?;
+            let rules = client.retention_policies().await.map_err(explain)?;
+            listing.heading(&format!("rules: {}", rules.len()));
+            for (scope, policy) in rules {
+                listing.print(&as_text(&scope, policy), &as_json(&scope, policy));
+            }
         }
     }
     Ok(Exit::Done)

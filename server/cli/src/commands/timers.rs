@@ -1,15 +1,15 @@
 //! `anabranch timers`.
 
-use std::io::Write;
-
 use anabranch_client::{cancel_timer, cancel_timers};
 use anabranch_core::timer::holds::BY_HAND;
 use anabranch_procedures::holds;
 use anyhow::Result;
+use serde_json::json;
 
 use super::Exit;
 use super::append::tell;
 use super::connect::{Connect, explain};
+use super::listing::Listing;
 use super::print::{clean, utc};
 
 /// List, cancel or hold scheduled events
@@ -22,7 +22,7 @@ pub enum Command {
         /// Only list the timers of this stream, by id
         stream: Option<String>,
         #[command(flatten)]
-        connect: Connect,
+        listing: Listing,
     },
     /// Cancel a timer; fails if it has already fired
     Cancel {
@@ -46,7 +46,7 @@ pub enum Command {
 /// Runs the subcommand.
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
-        Command::List { stream, connect } => list(stream.as_deref(), &connect).await,
+        Command::List { stream, listing } => list(stream.as_deref(), &listing).await,
         Command::Hold(connect) => {
             let client = connect.client().await?;
             holds::hold(&client, BY_HAND).await?;
@@ -81,8 +81,8 @@ pub async fn run(command: Command) -> Result<Exit> {
     }
 }
 
-async fn list(stream: Option<&str>, connect: &Connect) -> Result<Exit> {
-    let client = connect.client().await?;
+async fn list(stream: Option<&str>, listing: &Listing) -> Result<Exit> {
+    let client = listing.connect.client().await?;
     let mut after = String::new();
     let mut is_empty = true;
     loop {
@@ -91,13 +91,17 @@ async fn list(stream: Option<&str>, connect: &Connect) -> Result<Exit> {
         for timer in page.timers {
             let due = utc(timer.due_unix_ms);
             let line = format!("{due}  {}  {}  {}", timer.stream, timer.id, timer.r#type);
-            writeln!(std::io::stdout(), "{}", clean(&line))?;
+            let json =
+                json!({"stream": timer.stream, "id": timer.id, "type": timer.r#type, "due": due});
+            listing.print(&line, &json);
         }
         if page.next.is_empty() {
             if is_empty {
                 eprintln!("no timer is waiting");
             }
-            super::repair::print_timers(&client).await;
+            if !listing.json {
+                super::repair::print_timers(&client).await;
+            }
             return Ok(Exit::Done);
         }
         after = page.next;

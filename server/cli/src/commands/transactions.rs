@@ -4,10 +4,12 @@ use anabranch_client::Client;
 use anabranch_client::wire::Transaction;
 use anyhow::{Result, bail};
 use bytes::Bytes;
+use serde_json::json;
 
 use super::Exit;
 use super::connect::{Connect, explain};
-use super::print::{clean, utc};
+use super::listing::Listing;
+use super::print::utc;
 
 /// List, commit or abort prepared transactions (two-phase commit)
 ///
@@ -15,7 +17,7 @@ use super::print::{clean, utc};
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List the transactions that are in doubt: prepared, but neither committed nor aborted
-    List(Connect),
+    List(Listing),
     /// Commit a prepared transaction, which appends its events
     Commit(Named),
     /// Abort a prepared transaction, which discards its events
@@ -60,12 +62,14 @@ fn full_name(one: &Transaction) -> String {
 /// Runs the subcommand.
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
-        Command::List(connect) => {
-            let all = connect.client().await?.in_doubt("").await.map_err(explain)?;
-            println!("transactions in doubt: {}", all.len());
-            all.iter().for_each(|one| {
-                println!("{}  prepared at {}", clean(&full_name(one)), utc(one.unix_ms))
-            });
+        Command::List(listing) => {
+            let all = listing.connect.client().await?.in_doubt("").await.map_err(explain)?;
+            listing.heading(&format!("transactions in doubt: {}", all.len()));
+            for one in all {
+                let prepared = utc(one.unix_ms);
+                let json = json!({"name": one.name, "region": one.region, "prepared": prepared});
+                listing.print(&format!("{}  prepared at {prepared}", full_name(&one)), &json);
+            }
         }
         Command::Commit(named) => {
             let (client, ticket) = named.find().await?;

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use serde_json::{Value, json};
 use tempfile::tempdir;
 
 use crate::lifecycle::at;
@@ -30,19 +31,20 @@ const OWN_WORDS: [&str; 16] = [
 
 #[test]
 fn the_help_of_every_command_uses_the_standard_terms() {
-    let mut commands = vec![String::new()];
+    let all = anabranch_cli::definition();
+    let mut commands = vec![(String::new(), &all)];
     let mut seen = 0;
-    while let Some(command) = commands.pop() {
+    while let Some((command, defined)) = commands.pop() {
         let help = done(command.split_whitespace().chain(["--help"]));
         for word in help.to_lowercase().split(|c: char| !c.is_alphabetic() && c != '-') {
             let word = word.trim_start_matches('-');
             let is_own = OWN_WORDS.iter().any(|own| word.starts_with(own));
             assert!(!is_own, "the help of `anabranch{command}` has the word `{word}`");
         }
-        let rows = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-        let names = rows.map_while(|row| row.strip_prefix("  ")?.split(' ').next());
-        let names = names.filter(|name| !["", "help"].contains(name));
-        commands.extend(names.map(|name| format!("{command} {name}")));
+        let longest = help.lines().max_by_key(|line| line.chars().count()).unwrap();
+        assert!(longest.chars().count() <= 100 || longest.starts_with("Usage:"), "{longest}");
+        let inner = defined.get_subcommands();
+        commands.extend(inner.map(|inner| (format!("{command} {}", inner.get_name()), inner)));
         seen += 1;
     }
     assert!(seen > 100, "only {seen} commands were found");
@@ -54,6 +56,7 @@ fn each_released_name_runs_the_command_that_has_replaced_it() {
         ("classes", "homes"),
         ("classes hand-over", "homes move"),
         ("groups hand-over", "groups move"),
+        ("regions recover", "regions recover-events"),
         ("regions park", "regions suspend"),
         ("regions return", "regions resume"),
         ("regions seal", "regions remove"),
@@ -64,6 +67,37 @@ fn each_released_name_runs_the_command_that_has_replaced_it() {
         assert!(help(new).contains(&format!("Usage: anabranch {new}")), "{new}");
         assert_eq!(help(released), help(new));
     }
+}
+
+#[test]
+fn every_listing_has_json() {
+    let (_dir, eu) = one_region();
+    for command in [
+        "homes declare seat eu --wait",
+        "append seat-7 HoldExpired --timer hold-1 --at 2100-01-01T00:00:00Z",
+        "append total-1 Counted --prepare counter",
+        "retention set --category log --max-events 5 --yes",
+        "access allow shop read order",
+        "access assign ada shop",
+        "access quota user ada streams 7",
+    ] {
+        at(&eu, command);
+    }
+    let listed = |what: &str| -> Vec<Value> {
+        let lines = at(&eu, &format!("{what} list --json"));
+        lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    };
+    let due = "2100-01-01T00:00:00.000Z";
+    let timer = json!({"stream": "seat-7", "id": "hold-1", "type": "HoldExpired", "due": due});
+    assert_eq!(listed("timers"), [timer]);
+    assert_eq!(listed("transactions")[0]["name"], "counter");
+    let policy =
+        json!({"category": "log", "max_events": 5, "max_age_ms": null, "max_idle_ms": null});
+    assert_eq!(listed("retention"), [policy]);
+    let user =
+        json!({"user": "ada", "has_password": false, "roles": ["shop"], "quotas": {"streams": 7}});
+    let role = json!({"role": "shop", "permissions": [{"verb": "read", "streams": "order"}], "quotas": {}});
+    assert_eq!(listed("access"), [user, role]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Finds out what a binary offers, by running it.
+//! Finds out what a binary offers, mostly by running it.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -30,7 +30,8 @@ const SETTINGS: [&str; 5] = [
 ];
 
 /// Released names of commands that the help no longer lists. Their help is asked for under these names.
-const HIDDEN_COMMANDS: [&str; 8] = [
+const HIDDEN_COMMANDS: [&str; 9] = [
+    " regions recover",
     " classes",
     " classes hand-over",
     " groups hand-over",
@@ -47,12 +48,16 @@ const HIDDEN_FLAGS: [(&str, &str); 1] = [("groups create", "--settle-within")];
 /// Returns the arguments of all commands, with their variables, defaults and possible values.
 pub fn flags(site: &Site) -> Facts {
     let mut facts = Facts::default();
+    // The binary's own help wraps, and leaves out flags that it still accepts.
+    let mut all = anabranch_cli::definition().term_width(0);
+    all.build();
     let mut commands = vec![String::new()];
     commands.extend(HIDDEN_COMMANDS.map(str::to_owned));
     while let Some(command) = commands.pop() {
         let subject = format!("anabranch{command}");
         // Long flags have their text on the next line.
-        let help = site.done(&format!("{command} -h")).replace("\n          ", "  ");
+        let found = command.split_whitespace().try_fold(&all, clap::Command::find_subcommand);
+        let help = found.unwrap().clone().render_help().to_string().replace("\n          ", "  ");
         let mut heading = "";
         let mut arguments = 0;
         for line in help.lines() {

@@ -1,8 +1,8 @@
 //! The reference of the command line, from clap's definitions.
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 
-use crate::commands::{Cli, EXIT_CODES};
+use crate::commands::{EXIT_CODES, help};
 
 /// Number of commands from which on an option is described only once.
 const SHARED_BY: usize = 6;
@@ -22,7 +22,7 @@ struct Argument {
 }
 
 pub(super) fn page() -> String {
-    let mut cli = Cli::command().disable_help_subcommand(true);
+    let mut cli = help::command().disable_help_subcommand(true);
     cli.build();
     let mut entries = Vec::new();
     gather(&cli, "anabranch", &mut entries);

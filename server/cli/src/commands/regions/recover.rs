@@ -1,4 +1,4 @@
-//! `anabranch regions recover`.
+//! `anabranch regions recover-events`.
 
 use anabranch_procedures::recover::{self, Recovered, Step};
 use anyhow::Result;

@@ -48,7 +48,7 @@ pub fn said(
         Goal::Seal => format!(
             "{region} is {already}removed, and its homes are taken over. Its events up to number {seq} are \
              kept. If it has acknowledged later ones, they are lost unless its disks are found: anabranch \
-             regions recover{}",
+             regions recover-events{}",
             frozen(*counters)
         ),
         Goal::Renew => {
@@ -298,7 +298,7 @@ pub fn summary(status: &StatusResponse) -> String {
     let needed = voters / 2 + 1;
     let changes = status.region_changes;
     let mut text = format!(
-        "{changes} changes so far; {needed} of {voters} members have to agree to the next one"
+        "changes so far: {changes}; {needed} of {voters} members have to agree to the next one"
     );
     for region in all(status).filter(|region| !region.alone.is_empty()) {
         text += &format!(
@@ -402,6 +402,6 @@ mod tests {
         let eu = table.lines().find(|line| line.contains("eu")).unwrap();
         assert!(eu.contains("suspended") && eu.contains("down"), "{table}");
         let text = summary(&status);
-        assert_eq!(text, "1 changes so far; 2 of 2 members have to agree to the next one");
+        assert_eq!(text, "changes so far: 1; 2 of 2 members have to agree to the next one");
     }
 }

@@ -94,7 +94,7 @@ impl Target for Url {
     }
 }
 
-/// Returns the id by which a target skips a repeated event. A dot would not do: the copy that `regions recover` makes
+/// Returns the id by which a target skips a repeated event. A dot would not do: the copy that `regions recover-events` makes
 /// has another one, and after a rollback, a new event may have the same one.
 fn webhook_id(event: &Event) -> String {
     let mut hasher = blake3::Hasher::new();
