@@ -18,7 +18,7 @@ use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_request::{All, From as WireFrom, Target};
 use anabranch_proto::v1::read_response::Frame;
 use bytes::Bytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Response};
 
 use crate::client::Client;
@@ -35,7 +35,7 @@ pub use status::ProjectionStatus;
 const BATCH: usize = 1_000;
 /// Pause of a copy that another one has overtaken.
 const STAND_BY: Duration = Duration::from_secs(1);
-/// First and longest pause between two looks of `wait`.
+/// First and longest pause between two looks of `wait`, for a projection that runs in another process.
 const LOOK_FIRST: Duration = Duration::from_millis(2);
 const LOOK_MAX: Duration = Duration::from_millis(200);
 const NO_NODE: &str = "no node answers; trying again";
@@ -226,11 +226,14 @@ impl Projection {
         let session = self.client.session().token();
         let waiting = async {
             let mut pause = LOOK_FIRST;
-            while !self.has(rows.served().await?, &session).await? {
-                sleep(pause).await;
+            loop {
+                let commit = self.monitor.next_commit();
+                if self.has(rows.served().await?, &session).await? {
+                    return Ok(());
+                }
+                let _ = timeout(pause, commit).await;
                 pause = (pause * 2).min(LOOK_MAX);
             }
-            Ok(())
         };
         in_time(&self.client, &self.rows.name, waiting).await
     }

@@ -56,7 +56,7 @@ impl Subscribe {
         self.plan.from = Some(from);
         self
     }
-    /// Sets the order. The default is the regional order.
+    /// Sets the order. The default is that of the cursor to start from, or else the regional order.
     pub fn order(mut self, order: ReadOrder) -> Self {
         self.plan.order = Some(order);
         self

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::row::{Database, IfKnown, Place, Rows, Settings, decode, encode};
 use super::status::{Monitor, ProjectionStatus};
@@ -133,12 +133,13 @@ impl AggregateProjection {
         let waiting = async {
             let mut pause = LOOK_FIRST;
             loop {
+                let commit = self.monitor.next_commit();
                 let cursor = decode(&rows.served().await?.cursor)?;
                 let changes = self.client.changes(&self.category).after(cursor);
                 if changes.includes_session().await.map_err(ProjectionError::Read)? {
                     return Ok(());
                 }
-                sleep(pause).await;
+                let _ = timeout(pause, commit).await;
                 pause = (pause * 2).min(LOOK_MAX);
             }
         };
@@ -167,6 +168,7 @@ impl AggregateProjection {
             } else {
                 self.monitor.behind();
                 let Some(committed) = self.commit(rows, saved, page).await? else { return Ok(()) };
+                self.monitor.committed();
                 (saved_at, cursor, saved) = (Instant::now(), decode(&committed.cursor)?, committed);
             }
             self.monitor.clear();

@@ -129,6 +129,7 @@ impl<'a, M: ReadModel> Follower<'a, M> {
                 || (cursor != self.place.cursor && saved_at.elapsed() >= SAVE_IDLE)
             {
                 self.commit(Place { cursor, ..self.place.clone() }, &events).await?;
+                self.of.monitor.committed();
                 saved_at = Instant::now();
             } else if self.rows.place().await?.as_ref() != Some(&self.place) {
                 return Err(Halt::Overtaken);

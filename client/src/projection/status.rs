@@ -6,6 +6,8 @@ use std::time::{Duration, SystemTime};
 use anabranch_proto::v1::{ReportRequest, WorkerKind, WorkerProblem};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -25,7 +27,7 @@ pub struct ProjectionStatus {
 
 /// Shared by all clones of a projection. The lag grows from the instant on.
 #[derive(Clone, Default)]
-pub(super) struct Monitor(Arc<Mutex<(ProjectionStatus, Option<Instant>)>>);
+pub(super) struct Monitor(Arc<Mutex<(ProjectionStatus, Option<Instant>)>>, Arc<Notify>);
 
 impl Monitor {
     pub(super) fn status(&self) -> ProjectionStatus {
@@ -52,6 +54,16 @@ impl Monitor {
     pub(super) fn caught_up(&self) {
         let (status, since) = &mut *self.0.lock();
         (status.lag, *since) = (Duration::ZERO, None);
+    }
+
+    /// Wakes those who wait for the read model in this process.
+    pub(super) fn committed(&self) {
+        self.1.notify_waiters();
+    }
+
+    /// Returns a future that ends at the first commit after this call.
+    pub(super) fn next_commit(&self) -> Notified<'_> {
+        self.1.notified()
     }
 
     pub(super) fn count_parked(&self, parked: u64) {
