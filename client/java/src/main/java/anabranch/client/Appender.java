@@ -51,7 +51,12 @@ final class Appender {
         Attempts attempts = attempts(task, key, stays ? calls.regions().own : null, options.timeoutOr(calls.timeout()));
         attempts.movesInDoubt = options.retriesElsewhere;
         attempts.failsFast = options.failsFast;
-        return send(key, tokens, attempts).whenComplete((appended, error) -> idle.push(producer));
+        return send(key, tokens, attempts).whenComplete((appended, error) -> {
+            // A region remembers only the last sequences of a producer, so one in doubt keeps its producer to itself.
+            if (error == null || attempts.doubted == null) {
+                idle.push(producer);
+            }
+        });
     }
 
     CompletableFuture<Appended> retry(Task task, RetryKey key, boolean elsewhere) {
