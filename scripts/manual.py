@@ -3,7 +3,7 @@
 
     scripts/manual.py python PYTHON           an interpreter that has the client
     scripts/manual.py ts PROJECT TSC...       a directory that has the client in node_modules, and the compiler's command
-    scripts/manual.py rust EXAMPLES           the directory of the built examples
+    scripts/manual.py rust|go|java EXAMPLES   the directory of the built examples
 
 Each run starts `$ANABRANCH dev --regions 3`, on the 300 ports from $MANUAL_PORT (26100).
 """
@@ -21,14 +21,22 @@ from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-# Guides have all three languages. Each maps to the example that holds its Rust code.
-GUIDES = {
-    "docs/develop/handling-commands.md": "commands",
-    "docs/develop/appending.md": "appending",
-    "docs/develop/reading-and-subscribing.md": "reading",
+# Each guide maps to the example that holds its code in the compiled languages.
+IN_ALL = {"docs/develop/appending.md": "appending", "docs/develop/reading-and-subscribing.md": "reading"}
+GUIDES = {"docs/develop/handling-commands.md": "commands", **IN_ALL}
+SCRIPTED = ["docs/develop/read-models.md", "docs/develop/timers.md", "docs/develop/testing.md", *GUIDES]
+PAGES = {
+    "python": ["README.md", "docs/start/tutorial.md", *SCRIPTED],
+    "ts": SCRIPTED,
+    "rust": [*GUIDES],
+    "go": [*IN_ALL],
+    "java": [*IN_ALL],
 }
-WITHOUT_RUST = ["docs/develop/read-models.md", "docs/develop/timers.md", "docs/develop/testing.md"]
-PYTHON_ONLY = ["README.md", "docs/start/tutorial.md"]
+EXAMPLES = {
+    "rust": "client/examples/{name}.rs",
+    "go": "client/go/examples/{name}/main.go",
+    "java": "client/java/examples/{Name}.java",
+}
 # The guides in Python and TypeScript must cope with these events: both forms of a decimal, and a forgotten payload.
 HISTORY = """
 append() { "${ANABRANCH:-anabranch}" append show-1 Sold "$@"; }
@@ -67,8 +75,8 @@ def prepare(page: str, language: str, place: Path, compiler: list[str]) -> list[
         file.write_text(source(page, language))
         subprocess.run([*compiler, "--strict", file.name], cwd=place, check=True)
         return ["node", file.with_suffix(".mjs")]
-    example = f"client/examples/{GUIDES[page]}.rs"
-    for block in blocks(page, "rust"):
+    example = EXAMPLES[language].format(name=GUIDES[page], Name=GUIDES[page].title())
+    for block in blocks(page, language):
         if unindented(block) not in unindented((ROOT / example).read_text()):
             sys.exit(f"{example} lacks this block of {page}:\n{block}")
     return [place / GUIDES[page]]
@@ -107,14 +115,13 @@ def check(page: str, language: str, command: list[str | Path], exports: str) -> 
 
 
 def main() -> None:
-    if len(sys.argv) < 3 or sys.argv[1] not in ("python", "ts", "rust"):
+    if len(sys.argv) < 3 or sys.argv[1] not in PAGES:
         sys.exit(__doc__)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     language, place, *compiler = sys.argv[1:]
-    pages = [*{"python": PYTHON_ONLY + WITHOUT_RUST, "ts": WITHOUT_RUST, "rust": []}[language], *GUIDES]
-    commands = {page: prepare(page, language, Path(place).absolute(), compiler) for page in pages}
+    commands = {page: prepare(page, language, Path(place).absolute(), compiler) for page in PAGES[language]}
     with regions() as exports:
-        if language != "rust":
+        if language not in EXAMPLES:
             subprocess.run(["sh", "-ec", exports + HISTORY], stdout=subprocess.DEVNULL, check=True, timeout=RUN_WITHIN)
         for page, command in commands.items():
             check(page, language, command, exports)

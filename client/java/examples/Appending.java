@@ -26,9 +26,7 @@ public final class Appending {
     private Appending() {}
 
     public static void main(String[] arguments) throws IOException, InterruptedException {
-        // [block]
         Client client = Client.builder().region("eu", System.getenv("EU")).build();
-        // [end]
         try (client) {
             appendBatch(client);
             expectRevision(client);
@@ -41,28 +39,23 @@ public final class Appending {
     }
 
     private static void appendBatch(Client client) {
-        // [block]
         Appended appended = client.append(
                 NewEvent.json("order-7", "Placed", "{\"total\": 30}"),
                 NewEvent.json("order-7", "Confirmed", "{}"),
                 NewEvent.json("invoice-7", "Issued", "{\"total\": 30}"));
         System.out.println("order-7 is at revision " + appended.revisions().get("order-7"));
-        // [end]
     }
 
     private static void expectRevision(Client client) {
-        // [block]
         try {
             var cancelled = List.of(NewEvent.json("order-7", "Cancelled", "{}"));
             client.append(cancelled, AppendOptions.defaults().expectRevision("order-7", 0));
         } catch (ConflictException conflict) {
             System.out.println("order-7 has changed, and nothing was written");
         }
-        // [end]
     }
 
     private static void readDecideAppend(Client client) {
-        // [block]
         for (int round = 0; round < 2; round++) {
             Optional<Appended> shipped = client.update("order-7", history -> {
                 boolean isShipped = history.stream().anyMatch(each -> each.type().equals("Shipped"));
@@ -70,30 +63,24 @@ public final class Appending {
             });
             System.out.println(shipped.isPresent() ? "shipped" : "nothing to do");
         }
-        // [end]
     }
 
     private static void repeatAfterRestart(Client client) {
-        // [block]
         UUID id = UUID.fromString("6f1c2a9e-3b7d-4c58-9a10-5e2f8d4b7c01"); // stored with the work
         for (int process = 0; process < 2; process++) { // before the crash, and after the restart
             var payment = List.of(NewEvent.json("order-7", "Paid", "{}").withId(id));
             Appended paid = client.append(payment, AppendOptions.defaults().firstSentAgo(Duration.ofSeconds(60)));
             System.out.println(paid.repeated() ? "written earlier" : "written now");
         }
-        // [end]
     }
 
     private static void waitForMoreRegions(Client client) {
-        // [block]
         var refund = List.of(NewEvent.json("order-7", "Refunded", "{}"));
         client.append(refund, AppendOptions.defaults().regions(2, Duration.ofSeconds(5)));
         System.out.println("the refund survives the loss of a region");
-        // [end]
     }
 
     private static void retryUnknownOutcome(Client client) {
-        // [block]
         NewEvent receipt = NewEvent.json("receipt-7", "Sent", "{}");
         try {
             client.append(List.of(receipt), AppendOptions.defaults().timeout(Duration.ofMillis(1)));
@@ -103,11 +90,9 @@ public final class Appending {
             client.retry(unknown.retryKey().orElseThrow(() -> unknown));
         }
         System.out.println("receipts: " + client.load(Read.stream("receipt-7")).events().size());
-        // [end]
     }
 
     private static void appendDuringPartition(Client client) throws IOException, InterruptedException {
-        // [block]
         cli("dev", "cut", "asia");
         var redeemed = List.of(NewEvent.json("coupon-7", "Redeemed", "{}"));
         var isNew = AppendOptions.defaults().expectNoStream("coupon-7");
@@ -122,7 +107,6 @@ public final class Appending {
         for (Event each : client.read(Read.stream("coupon-7"))) {
             System.out.println(each.type() + " in " + each.dot().region());
         }
-        // [end]
     }
 
     /** Runs a command of `anabranch`. Only this guide needs it. */

@@ -21,7 +21,6 @@ public final class Reading {
     private Reading() {}
 
     public static void main(String[] arguments) throws IOException, InterruptedException {
-        // [block]
         Client client = Client.builder()
                 .region("eu", System.getenv("EU"))
                 .fallbackRegion("us", System.getenv("US"))
@@ -30,7 +29,6 @@ public final class Reading {
                 NewEvent.json("parcel-1", "Sent", "{}"),
                 NewEvent.json("parcel-1", "Delivered", "{}"),
                 NewEvent.json("parcel-2", "Sent", "{}"));
-        // [end]
         readStreamOrCategory(client);
         try (client; Client other = readOwnWrites(client)) {
             subscribeAndSave(client);
@@ -41,7 +39,6 @@ public final class Reading {
     }
 
     private static void readStreamOrCategory(Client client) {
-        // [block]
         for (Event each : client.read(Read.stream("parcel-1"))) {
             System.out.println(each.revision() + " " + each.type());
         }
@@ -51,22 +48,18 @@ public final class Reading {
         for (Event each : client.read(Read.category("parcel").types("Sent"))) {
             System.out.println("sent: " + each.stream());
         }
-        // [end]
     }
 
     private static Client readOwnWrites(Client client) {
-        // [block]
         ByteString token = client.sessionToken();
         Client other = Client.builder().region("us", System.getenv("US")).build(); // a server in another region
         for (Event each : other.withSession(token).read(Read.stream("parcel-2"))) {
             System.out.println("us has " + each.stream());
         }
-        // [end]
         return other;
     }
 
     private static void subscribeAndSave(Client client) {
-        // [block]
         BiFunction<Client, ByteString, ByteString> track = (reader, cursor) -> {
             try (Feed<Batch> parcels = reader.follow(Read.category("parcel").after(cursor))) {
                 Batch batch;
@@ -81,20 +74,16 @@ public final class Reading {
         client.append(NewEvent.json("parcel-2", "Delivered", "{}"));
         System.out.println("resuming in us");
         track.apply(client.inRegion("us"), client.savepoint("tracker"));
-        // [end]
     }
 
     private static void chooseOrder(Client other) {
-        // [block]
         try (Feed<Batch> ordered = other.follow(Read.stream("parcel-1").globalOrder())) {
             Batch first = ordered.stream().filter(batch -> !batch.events().isEmpty()).findFirst().orElseThrow();
             System.out.println("first in every region: " + first.events().get(0).type());
         }
-        // [end]
     }
 
     private static void followDuringPartition(Client client) throws IOException, InterruptedException {
-        // [block]
         cli("dev", "cut", "asia");
         client.append(NewEvent.json("parcel-3", "Sent", "{}"));
         try (Feed<Batch> ordered = client.follow(Read.stream("parcel-3").globalOrder())) {
@@ -104,11 +93,9 @@ public final class Reading {
         }
         cli("dev", "heal");
         cli("verify", "--wait", "60");
-        // [end]
     }
 
     private static void followDuringOutage(Client client, Client other) throws IOException, InterruptedException {
-        // [block]
         try (Feed<Batch> feed = client.follow(Read.stream("parcel-4"))) {
             System.out.println("subscribed in " + feed.next().region());
             cli("dev", "kill", "eu");
@@ -117,7 +104,6 @@ public final class Reading {
             System.out.println("got " + got.events().get(0).stream() + " from " + got.region());
         }
         cli("dev", "start", "eu");
-        // [end]
     }
 
     /** Runs a command of `anabranch`. Only this guide needs it. */

@@ -18,12 +18,10 @@ import (
 )
 
 func main() {
-	// [block]
 	ctx := context.Background()
 	client, err := anabranch.New(anabranch.Config{Endpoints: []string{os.Getenv("EU")}})
 	check(err) // ends the program after an error
 	defer client.Close()
-	// [end]
 	appendABatch(ctx, client)
 	expectARevision(ctx, client)
 	readDecideAppend(ctx, client)
@@ -34,7 +32,6 @@ func main() {
 }
 
 func appendABatch(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	total := map[string]int{"total": 30}
 	appended, err := client.Append(ctx, []anabranch.NewEvent{
 		{Stream: "order-7", Type: "Placed", Data: total},
@@ -43,11 +40,9 @@ func appendABatch(ctx context.Context, client *anabranch.Client) {
 	}, nil)
 	check(err)
 	fmt.Println("order-7 is at revision", appended.Revisions["order-7"])
-	// [end]
 }
 
 func expectARevision(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	cancelled := []anabranch.NewEvent{{Stream: "order-7", Type: "Cancelled"}}
 	expect := map[string]anabranch.Expected{"order-7": anabranch.Revision(0)}
 	_, err := client.Append(ctx, cancelled, &anabranch.AppendOptions{Expect: expect})
@@ -56,11 +51,9 @@ func expectARevision(ctx context.Context, client *anabranch.Client) {
 	} else {
 		check(err)
 	}
-	// [end]
 }
 
 func readDecideAppend(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	ship := func(history []anabranch.Event) ([]anabranch.NewEvent, error) {
 		if slices.ContainsFunc(history, func(each anabranch.Event) bool { return each.Type == "Shipped" }) {
 			return nil, nil
@@ -76,11 +69,9 @@ func readDecideAppend(ctx context.Context, client *anabranch.Client) {
 			fmt.Println("nothing to do")
 		}
 	}
-	// [end]
 }
 
 func repeatAfterARestart(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	// The id is stored with the work. A UUID fits.
 	id := [16]byte{0x6f, 0x1c, 0x2a, 0x9e, 0x3b, 0x7d, 0x4c, 0x58, 0x9a, 0x10, 0x5e, 0x2f, 0x8d, 0x4b, 0x7c, 0x01}
 	for range []string{"before the crash", "after the restart"} {
@@ -93,20 +84,16 @@ func repeatAfterARestart(ctx context.Context, client *anabranch.Client) {
 			fmt.Println("written now")
 		}
 	}
-	// [end]
 }
 
 func waitForMoreRegions(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	refund := []anabranch.NewEvent{{Stream: "order-7", Type: "Refunded"}}
 	_, err := client.Append(ctx, refund, &anabranch.AppendOptions{Regions: 2, RegionsWithin: 5 * time.Second})
 	check(err)
 	fmt.Println("the refund survives the loss of a region")
-	// [end]
 }
 
 func retryAnUnknownOutcome(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	receipt := []anabranch.NewEvent{{Stream: "receipt-7", Type: "Sent"}}
 	hurried, cancel := context.WithTimeout(ctx, time.Millisecond)
 	defer cancel()
@@ -120,11 +107,9 @@ func retryAnUnknownOutcome(ctx context.Context, client *anabranch.Client) {
 	receipts, _, err := client.ReadWithCursor(ctx, anabranch.Stream("receipt-7"), nil)
 	check(err)
 	fmt.Println("receipts:", len(receipts))
-	// [end]
 }
 
 func appendDuringAPartition(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	asia, err := anabranch.New(anabranch.Config{Endpoints: []string{os.Getenv("ASIA")}})
 	check(err)
 	defer asia.Close()
@@ -145,7 +130,6 @@ func appendDuringAPartition(ctx context.Context, client *anabranch.Client) {
 		check(err)
 		fmt.Println(each.Type, "in", each.Dot.Origin.Region)
 	}
-	// [end]
 }
 
 // cli runs a command of `anabranch`, and hides its output.

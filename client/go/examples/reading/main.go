@@ -16,7 +16,6 @@ import (
 )
 
 func main() {
-	// [block]
 	ctx := context.Background()
 	client, err := anabranch.New(anabranch.Config{
 		Region:    "eu",
@@ -29,7 +28,6 @@ func main() {
 		{Stream: "parcel-1", Type: "Sent"}, {Stream: "parcel-1", Type: "Delivered"}, {Stream: "parcel-2", Type: "Sent"},
 	}, nil)
 	check(err)
-	// [end]
 	readAStreamOrACategory(ctx, client)
 	other := readYourOwnWrites(ctx, client)
 	defer other.Close()
@@ -40,7 +38,6 @@ func main() {
 }
 
 func readAStreamOrACategory(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	for each, err := range client.Read(ctx, anabranch.Stream("parcel-1"), nil) {
 		check(err)
 		fmt.Println(each.Revision, each.Type)
@@ -53,11 +50,9 @@ func readAStreamOrACategory(ctx context.Context, client *anabranch.Client) {
 		check(err)
 		fmt.Println("sent:", each.Stream)
 	}
-	// [end]
 }
 
 func readYourOwnWrites(ctx context.Context, client *anabranch.Client) *anabranch.Client {
-	// [block]
 	token, err := client.SessionToken(ctx)
 	check(err)
 	other, err := anabranch.New(anabranch.Config{Endpoints: []string{os.Getenv("US")}}) // a server in another region
@@ -66,12 +61,10 @@ func readYourOwnWrites(ctx context.Context, client *anabranch.Client) *anabranch
 		check(err)
 		fmt.Println("us has", each.Stream)
 	}
-	// [end]
 	return other
 }
 
 func resumeAtACursor(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	track := func(client *anabranch.Client, cursor []byte) []byte {
 		for batch, err := range client.Follow(ctx, anabranch.Category("parcel"), &anabranch.FollowOptions{After: cursor}) {
 			check(err)
@@ -94,11 +87,9 @@ func resumeAtACursor(ctx context.Context, client *anabranch.Client) {
 	saved, err := client.Savepoint(ctx, "tracker")
 	check(err)
 	track(us, saved)
-	// [end]
 }
 
 func subscribeInGlobalOrder(ctx context.Context, other *anabranch.Client) {
-	// [block]
 	for batch, err := range other.Follow(ctx, anabranch.Stream("parcel-1"), &anabranch.FollowOptions{GlobalOrder: true}) {
 		check(err)
 		if len(batch.Events) > 0 {
@@ -106,11 +97,9 @@ func subscribeInGlobalOrder(ctx context.Context, other *anabranch.Client) {
 			break
 		}
 	}
-	// [end]
 }
 
 func subscribeDuringAPartition(ctx context.Context, client *anabranch.Client) {
-	// [block]
 	cli("dev", "cut", "asia")
 	_, err := client.Append(ctx, []anabranch.NewEvent{{Stream: "parcel-3", Type: "Sent"}}, nil)
 	check(err)
@@ -123,11 +112,9 @@ func subscribeDuringAPartition(ctx context.Context, client *anabranch.Client) {
 	}
 	cli("dev", "heal")
 	cli("verify", "--wait", "60")
-	// [end]
 }
 
 func failOver(ctx context.Context, client, other *anabranch.Client) {
-	// [block]
 	isFirst := true
 	for batch, err := range client.Follow(ctx, anabranch.Stream("parcel-4"), nil) {
 		check(err)
@@ -143,7 +130,6 @@ func failOver(ctx context.Context, client, other *anabranch.Client) {
 		}
 	}
 	cli("dev", "start", "eu")
-	// [end]
 }
 
 // cli runs a command of `anabranch`, and hides its output.
