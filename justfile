@@ -38,9 +38,9 @@ deny:
 doc:
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items
 
-# Builds the manual as a site with search, in target/site. Broken links are errors.
-site:
-    scripts/site.sh
+# Builds the manual as a site with search, in target/site. Broken links are errors. `--full` adds the references of Rust, Java and Go.
+site *args:
+    scripts/site.sh "$@"
 
 # Runs all tests.
 test: test-quick test-slow
@@ -61,9 +61,10 @@ checked:
 examples:
     cargo build --workspace --examples
 
-# Writes docs/reference/command-line.md and docs/reference/grpc-api.md.
+# Writes what the manual takes from the code: commands, gRPC calls, defaults of the configuration, limits and metrics.
 references:
     ANABRANCH_RECORD=1 cargo test -p anabranch-cli --lib commands::reference
+    ANABRANCH_RECORD=1 cargo test -p anabranch-server --test node each_metric_moves
 
 # Lists functions and files that grew past 70 and 600 lines since `base`.
 tidy base="main":
@@ -110,6 +111,14 @@ compare:
 clients: checked examples
     scripts/clients.sh
 
+# Lints and tests the Java and Go clients, against nodes of their own.
+java-and-go: checked
+    scripts/java-and-go.sh
+
+# Generates clients in Go and Java from the protos and the OpenAPI file, and runs them.
+generated *parts: checked
+    scripts/generated.sh "$@"
+
 # Runs a shop and a bank on each client while regions fail: `just drill --seed 7`.
 drill *args: checked examples
     scripts/drill.sh "$@"
@@ -122,7 +131,7 @@ upgrade-test: checked
 compat *args: checked
     scripts/compatibility.sh {{args}}
 
-# Makes the packages of a release in target/packages: all, or some of `server python npm rust`.
+# Makes the packages of a release in target/packages: all, or some of `server python npm rust java go`.
 dist *parts:
     scripts/dist.sh {{parts}}
 

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Makes the packages of a release in target/packages, or in $DIST. Publishes nothing.
 #
-#     scripts/dist.sh [server] [python] [npm] [rust]      all of them by default
+#     scripts/dist.sh [server] [python] [npm] [rust] [java] [go]      all of them by default
 #
-# Needs Rust, Python 3.11 with pip, and Node.js with npm. Builds the server, unless $ANABRANCH names a binary.
+# Needs Rust, Python 3.11 with pip, Node.js with npm, Go, and a JDK 17 with Maven. Builds the server, unless $ANABRANCH names a binary.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -19,7 +19,7 @@ pack_server() {
     mkdir -p "$work/$name/completions"
     cp "$binary" "$work/$name/anabranch"
     cp -R README.md CHANGELOG.md SECURITY.md docs "$work/$name"
-    scripts/site.sh
+    scripts/site.sh --full
     cp -R target/site "$work/$name"
     scripts/notices.sh "$work/$name"
     "$binary" completions bash >"$work/$name/completions/anabranch.bash"
@@ -45,9 +45,17 @@ pack_rust() {
     cp "$work"/target/package/*.crate "$out"
 }
 
-[ $# != 0 ] || set -- server python npm rust
+pack_java() {
+    scripts/java.sh pack "$out"
+}
+
+pack_go() {
+    scripts/go.sh pack "$out"
+}
+
+[ $# != 0 ] || set -- server python npm rust java go
 for part; do
-    declare -F "pack_$part" >/dev/null || { echo "unknown part $part: use server, python, npm or rust" >&2; exit 2; }
+    declare -F "pack_$part" >/dev/null || { echo "unknown part $part: use server, python, npm, rust, java or go" >&2; exit 2; }
 done
 
 version=$(scripts/version.py)

@@ -5,6 +5,7 @@
 #   scripts/java.sh lint       javac's warnings and Checkstyle
 #   scripts/java.sh test       the unit tests
 #   scripts/java.sh install    installs the client from its package and from git, and runs the code of its pages
+#   scripts/java.sh doc DIR    writes the Javadoc to DIR
 #   scripts/java.sh pack DIR   writes the package to DIR
 #
 # Needs a JDK 17 and Maven. `install` needs target/checked/anabranch or the path of another binary in $ANABRANCH, and
@@ -107,14 +108,19 @@ unit_tests() {
         --scan-class-path "$out/tests" --fail-if-no-tests --disable-banner --disable-ansi-colors
 }
 
+doc() {
+    javadoc "${brief[@]/#/-J}" -quiet -encoding UTF-8 -Xdoclint:none -notimestamp -cp "$(class_path)" -d "$1" "${library[@]}"
+}
+
 case "${1:-}" in
 build) library; when_changed build_programs "$jar" "$out/dependencies" "${programs[@]}" ;;
 lint) library; lint ;;
 test) library; unit_tests ;;
 install) library; "$root/scripts/java-install.sh" "$jar" "$repository" ;;
+doc) library; doc "${2:?doc needs a directory}" ;;
 pack) library; install -D -m 644 -t "${2:?pack needs a directory}" "$jar" ;;
 *)
-    echo "usage: scripts/java.sh build | lint | test | install | pack DIR" >&2
+    echo "usage: scripts/java.sh build | lint | test | install | doc DIR | pack DIR" >&2
     exit 2
     ;;
 esac

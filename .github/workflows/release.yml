@@ -25,11 +25,15 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: client/go/go.mod
+          cache: false
       - name: Install the tools
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-          apt-get install -y --no-install-recommends python3-venv
+          apt-get install -y --no-install-recommends maven openjdk-17-jdk-headless python3-venv
           python3 -m venv /opt/python
           echo /opt/python/bin >>"$GITHUB_PATH"
       - name: Build the packages

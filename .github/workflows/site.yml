@@ -14,7 +14,7 @@ concurrency: site
 jobs:
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 10
+    timeout-minutes: 20
     steps:
       - uses: actions/checkout@v4
         with:
@@ -25,7 +25,15 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
-      - run: scripts/site.sh
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 17
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: client/go/go.mod
+          cache: false
+      - run: scripts/site.sh --full
       - uses: actions/upload-pages-artifact@v3
         with:
           path: target/site

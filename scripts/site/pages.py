@@ -3,8 +3,12 @@
 Pages: the README, and all that its links lead to, each at its path in the repository. A linked source file becomes a
 page that shows it. A linked directory becomes its README.md, or else a list of its files.
 
+References: the pages of the .proto files and of the OpenAPI file are generated from them. A link to a client's heading
+in docs/reference/api-references.md leads to that client's reference, if clients.sh has written it.
+
 Navigation: the table under "Documentation" in the README, with a section for each row. A README.md in docs/ brings
-the pages beside it to which it links. A page that is linked only in the text around that table has no entry.
+the pages beside it to which it links. A page that is linked only in the text around that table has no entry,
+and neither have the pages for contributors.
 
 Tabs: a block of Python, then perhaps its output as `text`, then a <details> with blocks of other languages. Each
 language becomes a tab, and the output follows the tabs. In the <details>, "In Rust, ..." may stand for a block.
@@ -19,10 +23,24 @@ import textwrap
 from collections import defaultdict
 from pathlib import Path
 
+import openapi
+import protos
+
 ROOT = Path(__file__).resolve().parents[2]
 HOME = Path("README.md")
+PROTOS = Path("proto/anabranch/v1")
+OPENAPI = Path("server/http/openapi.yaml")
+API_REFERENCES = Path("docs/reference/api-references.md")
+CLIENTS = {
+    "#python": Path("api/python/anabranch.html"),
+    "#typescript": Path("api/typescript/index.html"),
+    "#rust": Path("api/rust/anabranch_client/index.html"),
+    "#java": Path("api/java/anabranch/client/package-summary.html"),
+    "#go": Path("api/go.md"),
+}
+NOT_FOR_USERS = "contribute"
 IMAGES = (".png", ".svg", ".jpg")
-LANGUAGES = {"python": "Python", "ts": "TypeScript", "js": "JavaScript", "rust": "Rust"}
+LANGUAGES = {"python": "Python", "ts": "TypeScript", "js": "JavaScript", "rust": "Rust", "java": "Java", "go": "Go"}
 
 CODE = r"(?ms:^ *```.*?^ *```)|`[^`\n]*`"
 # Code is matched first, so that nothing in it is taken for a link.
@@ -73,11 +91,14 @@ def as_on_github(text: str) -> str:
     return text.replace("<details>", "<details markdown>")
 
 
-def manual_page(page: Path) -> str:
+def manual_page(page: Path, folder: Path) -> str:
     def relink(found: re.Match[str]) -> str:
         if not found["path"]:
             return found[0]
-        return f"]({os.path.relpath(in_site(resolve(page, found['path'])), page.parent)}{found['anchor'] or ''})"
+        target, anchor = in_site(resolve(page, found["path"])), found["anchor"] or ""
+        if target == API_REFERENCES and anchor in CLIENTS and (folder / CLIENTS[anchor]).exists():
+            target, anchor = CLIENTS[anchor], ""
+        return f"]({os.path.relpath(target, page.parent)}{anchor})"
 
     text = CODE_OR_LINK.sub(relink, (ROOT / page).read_text())
     return as_on_github(TABS.sub(tabs, text))
@@ -95,17 +116,21 @@ def source_page(path: Path) -> str:
 
 
 def write_pages(folder: Path) -> None:
-    waiting, written = {HOME}, set()
+    waiting = {HOME, *(file.relative_to(ROOT) for file in (ROOT / PROTOS).glob("*.proto"))}
+    written = set()
     while waiting:
         path = waiting.pop()
         written.add(path)
         copy = folder / in_site(path)
         copy.parent.mkdir(parents=True, exist_ok=True)
         if path.suffix == ".md":
-            copy.write_text(manual_page(path))
+            copy.write_text(manual_page(path, folder))
             waiting |= set(links(path)) - written
         elif path.suffix in IMAGES:
             shutil.copyfile(ROOT / path, copy)
+        elif path.parent == PROTOS or path == OPENAPI:
+            copy.write_text(openapi.page(ROOT / path) if path == OPENAPI else protos.page(path.name))
+            shutil.copyfile(ROOT / path, folder / path)
         else:
             copy.write_text(source_page(path))
 
@@ -122,7 +147,8 @@ def navigation() -> list[Entry]:
             beside = sorted({each for each in links(page) if each.parent == page.parent}) if is_index else []
             entries.append({title: [str(each) for each in (page, *beside)] if beside else str(in_site(page))})
             missing -= {page, *beside}
-        sections.append({section[0].upper() + section[1:]: entries})
+        if section != NOT_FOR_USERS:
+            sections.append({section[0].upper() + section[1:]: entries})
     missing -= {resolve(HOME, link) for link in re.findall(r"\]\((docs/[^)#]+)", re.sub(r"(?m)^\|.*", "", table))}
     if missing:
         advice = "is not in the navigation: link it in the README's table, or in the README.md beside it"
