@@ -4,7 +4,7 @@
 #
 #   scripts/drill.sh [--seed N] [--apps NAME…] [--faults NAME…] [--port FIRST] [--timed]
 #
-# Needs Python 3 with pip, Node.js with npm, and target/checked/anabranch or the path of another binary in $ANABRANCH,
+# Needs Python 3 with pip, Node.js with npm, Go, a JDK 17 with Maven, and target/checked/anabranch or the path of another binary in $ANABRANCH,
 # and the Rust examples (`cargo build --workspace --examples`). scripts/postgres.sh finds or downloads PostgreSQL.
 # With a folder in $DRILL_FOLDER, the clients are installed there only once, and the logs of each run stay there.
 set -euo pipefail
@@ -13,6 +13,8 @@ cd "$(dirname "$0")/.."
 root=$PWD
 ANABRANCH=$(realpath "${ANABRANCH:-target/checked/anabranch}")
 export ANABRANCH ANABRANCH_EXAMPLES=$PWD/target/debug/examples ANABRANCH_GO=$PWD/target/go ANABRANCH_JAVA=$PWD/target/java
+scripts/go.sh build
+scripts/java.sh build
 work=${DRILL_FOLDER:-$(mktemp -d)}
 [ -n "${DRILL_FOLDER:-}" ] || trap 'rm -rf "$work"' EXIT
 mkdir -p "$work"
