@@ -146,8 +146,14 @@ impl DevStore {
     }
 
     /// Gives up a region that is killed or cut off, for good. Events that only it holds are lost.
-    pub async fn seal(&self, region: &str) -> Result<()> {
+    pub async fn remove(&self, region: &str) -> Result<()> {
+        // Binaries of all releases know this name.
         self.command(&["seal", region]).await
+    }
+
+    /// Earlier name of [`remove`](Self::remove).
+    pub async fn seal(&self, region: &str) -> Result<()> {
+        self.remove(region).await
     }
 
     /// Fires the timers now that are due `within` this time: all, or those of one stream. The clock does not move.
