@@ -179,21 +179,25 @@ async fn aggregates_and_their_copies_lose_the_events_that_are_given_up() {
 }
 
 #[tokio::test]
-async fn a_copy_begins_again_although_the_node_has_no_aggregates_when_it_gives_up() {
+async fn a_copy_begins_again_although_the_node_is_stuck_before_its_definition() {
     let (dir, mut eu) = one_region();
     eu.stop();
     let archive = tier(&eu, dir.path(), |_| ());
     eu.start();
-    fill(&eu, &["first", "second", "third"]).await;
+    eventually("the region serves", || try_at(&eu, "health").is_ok());
     let client = client("eu", &eu);
-    client.append("note-gone", [event("Noted").payload("{}")]).await.unwrap();
+    let define = async |category: &str| {
+        let rest = r#""version": 1, "fields": {"n": "pn-counter"}, "on": {"Noted": ["n += 1"]}"#;
+        client.define(format!(r#"{{"category": "{category}", {rest}}}"#)).await.unwrap();
+    };
+    // Without its states, the node stops at the lost event of this category.
+    define("other").await;
+    fill(&eu, &["first", "second", "third"]).await;
+    let noted = || event("Noted").payload("{}");
+    client.append("note-gone", noted()).and("other-1", noted()).await.unwrap();
     fill(&eu, &["fourth", "fifth", "sixth", "newer", "newest"]).await;
-    let file = dir.path().join("note.toml");
-    let definition =
-        "category = 'note'\nversion = 1\nfields.n = 'pn-counter'\non.Noted = ['n += 1']";
-    std::fs::write(&file, definition).unwrap();
-    at(&eu, &format!("aggregate define {}", file.display()));
-    client.append("note-kept", [event("Noted").payload("{}")]).await.unwrap();
+    define("note").await;
+    client.append("note-kept", noted()).await.unwrap();
     eventually("the old events have moved", || has_moved(&eu, "sixth!"));
     let before = client.changes("note").page().await.unwrap();
     assert_eq!(before.changes.len(), 2);
