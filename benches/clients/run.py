@@ -170,4 +170,5 @@ def main() -> None:
             print(f"| {meaning} | {' | '.join(cell(each.get(row)) for each in results.values())} | {must} |")
 
 
-main()
+if __name__ == "__main__":
+    main()
