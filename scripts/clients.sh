@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
 # (jepsen/clients/cases/README.md). Also runs the conformance suite and the code of the manual, in all three languages.
-# The nodes use the ports 21100 to 21239 and 26100 to 26399, and free ones from 10000 to 15999.
+# The nodes use the ports 21100 to 21239 and 26100 to 26399, and free ones from 10000 to 15999 and from 29000 to 32599.
 #
 # Needs Python 3.11 with pip, Node.js with npm, and target/checked/anabranch or the path of another binary in $ANABRANCH,
 # and the Rust examples (`cargo build --workspace --examples`). If PostgreSQL is not in

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints and tests the clients for Java and Go: their unit tests, the conformance suite, and their code in the guides.
-# The nodes use the ports 23100 to 23399 and 23500 to 23799, and free ones from 10000 to 15999.
+# The nodes use the ports 23100 to 23399 and 23500 to 23799, and free ones from 29000 to 32599.
 #
 # Needs what scripts/java.sh and scripts/go.sh need, and target/checked/anabranch or another binary in $ANABRANCH.
 set -euo pipefail

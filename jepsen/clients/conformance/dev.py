@@ -9,8 +9,8 @@ from threading import Timer
 
 from cluster import BINARY, SOON
 
-# First ports to choose from, as in DevStore. Three regions take 300 ports.
-PORTS = range(10_000, 16_000, 300)
+# First ports to choose from. Three regions take 300 ports. The Rust tests reserve lower ones for nodes that start later.
+PORTS = range(29_000, 32_600, 300)
 
 
 class Dev:
