@@ -1,6 +1,7 @@
 //! Brings a region back under its name, after it was set back or rebuilt.
 
 use anabranch_core::atlas::members::{Change, Status};
+use anabranch_core::import::Held;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Origin};
 
@@ -11,6 +12,7 @@ impl Procedure<'_> {
     pub(super) async fn renew(&self, terms: &Terms) -> Result<(), ChangeError> {
         // Before the wait, whose remedy would empty the only disks with the other branch.
         self.check_branches().await?;
+        self.lift_fork_hold();
         self.await_new_log().await?;
         let wish = |state: &Region, links: &Links| self.end_of_old_log(state, links, terms);
         if self.look(wish)?.is_some() {
@@ -22,6 +24,21 @@ impl Procedure<'_> {
             self.inherit(terms.take_rights).await?;
         }
         self.join(&[]).await
+    }
+
+    /// Lets in the rest of this region's branch, once the region that has forked runs a new log. The hold outlasts the other
+    /// branch, and the seal waits for these events.
+    fn lift_fork_hold(&self) {
+        let runs_new_log = self.look(|state, links| {
+            let life = links.direct(self.region).and_then(|link| link.life.as_ref());
+            life.is_some_and(|life| is_new(state, life))
+        });
+        let is_held = self.shard.holds().into_iter().any(|(origin, held)| {
+            origin.region == *self.region && matches!(held, Held::Fork { .. })
+        });
+        if runs_new_log && is_held {
+            self.shard.lift(self.region, None);
+        }
     }
 
     /// Waits until the region runs with a new log, or with one that is renewed already.
@@ -55,11 +72,10 @@ impl Procedure<'_> {
                 "{region} does not answer; start its nodes, or remove it if it is lost"
             ));
         };
-        let members = state.membership();
-        let is_new = life.incarnation.is_of_guest() && members.status_of(life).is_none();
-        if is_new {
+        if is_new(state, life) {
             return self.lacks_old_events(state, links, life);
         }
+        let members = state.membership();
         let is_done = members.was_renewed(region)
             && members.has_life(life)
             && links.direct(region).is_some_and(|link| link.holds.covers(held))
@@ -129,4 +145,9 @@ impl Procedure<'_> {
         self.check_holders(state, terms)?;
         Ok(Some(self.sealing(&terms.why)))
     }
+}
+
+/// Returns true if a log was begun as a guest, and has not been invited yet.
+fn is_new(state: &Region, life: &Origin) -> bool {
+    life.incarnation.is_of_guest() && state.membership().status_of(life).is_none()
 }
