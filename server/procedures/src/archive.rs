@@ -22,7 +22,7 @@ pub struct Loss<'a> {
 }
 
 impl<'a> Loss<'a> {
-    /// Asks the leader about an object. Changes nothing.
+    /// Asks the nodes about an object. Changes nothing.
     pub async fn of(config: &Config, region: &Region, object: &'a str) -> Result<Self> {
         ensure!(
             config.listen.kafka.is_none(),
@@ -31,6 +31,7 @@ impl<'a> Loss<'a> {
         for shard in 0..region.shards {
             let log = RemoteLog::open(region, shard, None).await?;
             if let Some(positions) = log.give_up(object, true).await? {
+                check_no_copy(region, shard, object).await?;
                 return Ok(Self { log, object, positions });
             }
         }
@@ -52,6 +53,23 @@ impl<'a> Loss<'a> {
         }
         Ok(())
     }
+}
+
+/// Checks that all nodes read the events from the object. One with its own copy would keep them in its aggregates.
+async fn check_no_copy(region: &Region, shard: u16, object: &str) -> Result<()> {
+    for node in region.leader(shard).await?.1.nodes {
+        let id = node.node;
+        let asked = async { RemoteLog::open(region, shard, Some(id)).await?.uses(object).await };
+        let uses = asked.await.with_context(|| {
+            format!("node {id} may still have the events; start it, or remove it with `anabranch members`")
+        })?;
+        ensure!(
+            uses,
+            "node {id} has not switched to the object, and may still have the events; `anabranch salvage` saves them. \
+             To give them up, wait for the node, or remove it with `anabranch members`"
+        );
+    }
+    Ok(())
 }
 
 /// Returns the folders that the region has left, and that none of its nodes reads any more.

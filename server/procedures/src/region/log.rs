@@ -15,8 +15,8 @@ use anabranch_proto::internal::{
 use anyhow::{Context, Result};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
-use tonic::Code;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 use super::Region;
 use crate::errors::answered;
@@ -68,13 +68,34 @@ impl RemoteLog {
     /// Asks the leader to give up the events of a lost object. Returns their positions, or `None` if its log has no such
     /// object.
     pub async fn give_up(&self, object: &str, dry_run: bool) -> Result<Option<Range<u64>>> {
-        let request =
-            GiveUpArchivedRequest { shard: self.shard.into(), object: object.to_owned(), dry_run };
-        match timeout(ANSWER_WITHIN, self.client.clone().give_up_archived(request)).await? {
-            Ok(lost) => Ok(Some(lost.get_ref().first..lost.get_ref().end)),
+        match self.ask_to_give_up(object, dry_run).await? {
+            Ok(lost) => Ok(Some(lost)),
             Err(status) if status.code() == Code::NotFound => Ok(None),
             Err(status) => Err(answered(&self.at, status)),
         }
+    }
+
+    /// Returns true if the node reads a part of its log from this object.
+    pub async fn uses(&self, object: &str) -> Result<bool> {
+        match self.ask_to_give_up(object, true).await? {
+            Err(status) if status.code() == Code::NotFound => Ok(false),
+            // Only the leader knows whether the backup has a copy, so a follower may refuse.
+            Err(status) if status.code() != Code::FailedPrecondition => {
+                Err(answered(&self.at, status))
+            }
+            _ => Ok(true),
+        }
+    }
+
+    async fn ask_to_give_up(
+        &self,
+        object: &str,
+        dry_run: bool,
+    ) -> Result<Result<Range<u64>, Status>> {
+        let request =
+            GiveUpArchivedRequest { shard: self.shard.into(), object: object.to_owned(), dry_run };
+        let answer = timeout(ANSWER_WITHIN, self.client.clone().give_up_archived(request)).await?;
+        Ok(answer.map(|lost| lost.get_ref().first..lost.get_ref().end))
     }
 
     /// Returns the folders of the archive that the region has left, and that none of its nodes reads any more.

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anabranch_client::{Change, ChangePage, event};
-use anabranch_server::config::Span;
+use anabranch_server::config::{Config, Span};
 use futures_util::future::join_all;
 
 use super::holds;
@@ -118,6 +118,31 @@ async fn a_node_joins_without_it_and_an_operator_gives_its_events_up() {
     assert!(!at(&nodes[0], "read --stream third-1").contains("third!"));
     fill(&nodes[0], &["third"]).await;
     assert_eq!(at(&nodes[0], "read --stream third-1").matches("third-1").count(), 120);
+}
+
+#[tokio::test]
+async fn nothing_is_given_up_while_a_node_may_have_its_own_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes: [Region; 4] = Region::nodes(dir.path());
+    let [archive, ..] = [0, 1, 2].map(|nth| tier(&nodes[nth], dir.path(), |_| ()));
+    // Node 4 has no archive.
+    let read = |node: &Region| Config::read(node.config().as_ref()).unwrap();
+    let config = Config { raft: read(&nodes[0]).raft, ..read(&nodes[3]) };
+    edit_config(&nodes[3], |_| config.to_toml());
+    nodes.iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
+    eventually("node 4 votes", || try_at(&nodes[0], "members --voters 1,2,3,4").is_ok());
+    fill(&nodes[0], &["first", "second", "third", "newer", "newest"]).await;
+    for node in &nodes[..3] {
+        eventually("the old events have moved", || has_moved(node, "third!"));
+    }
+    let lost = object_with(&archive, "third!");
+    std::fs::remove_file(&lost).unwrap();
+    let give_up = format!("archive give-up {} --yes", name_of(&archive, &lost));
+    refused(&nodes[0], &give_up, "node 4 has not switched to the object");
+    nodes[3].kill();
+    refused(&nodes[0], &give_up, "node 4 may still have the events; start it");
+    at(&nodes[0], "members --voters 1,2,3");
+    assert!(at(&nodes[0], &give_up).contains("are given up"));
 }
 
 #[tokio::test]
