@@ -16,6 +16,7 @@ use crate::checks::purging::Readings;
 use crate::checks::residency::Custody;
 use crate::checks::residency::marks::Sightings;
 use crate::checks::shards::Lived;
+use crate::checks::stubs::Tills;
 use crate::checks::timers::Alarms;
 use crate::checks::webhooks::Hooks;
 
@@ -56,6 +57,8 @@ pub struct Reports {
     pub followed: Followed,
     /// Experiences around the webhooks.
     pub hooks: Hooks,
+    /// Experiences of the bare stubs.
+    pub tills: Tills,
     /// Reads of single nodes, and from old cursors.
     pub readings: Readings,
 }

@@ -58,12 +58,14 @@ pub enum Feature {
     Feeds,
     /// Webhooks post to targets that limit some customers, fail for some events, and are down once.
     Webhooks,
+    /// Bare stubs append and read through a load balancer, with gRPC's retry policy.
+    Stubs,
 }
 
 use Feature::*;
 
 /// Each feature with its name, and the chance that a seed draws it.
-const ALL: [(Feature, &str, f64); 23] = [
+const ALL: [(Feature, &str, f64); 24] = [
     (Access, "access", 0.4),
     (Encryption, "encryption", 0.25),
     (Deletion, "deletion", 0.35),
@@ -87,6 +89,7 @@ const ALL: [(Feature, &str, f64); 23] = [
     (Timers, "timers", 0.35),
     (Feeds, "feeds", 0.3),
     (Webhooks, "webhooks", 0.25),
+    (Stubs, "stubs", 0.25),
 ];
 
 /// Features that switch another one on.

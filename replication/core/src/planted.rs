@@ -296,6 +296,10 @@ bugs! {
     WebhookHoldsNewEvents = "webhook-holds-new-events",
     /// A webhook counts the answers of a busy target as failed attempts (law of webhooks).
     WebhookParksBusyEvents = "webhook-parks-busy-events",
+    /// A node takes a retry of gRPC's policy for a first attempt (law of stubs).
+    RetryHeaderIgnored = "retry-header-ignored",
+    /// A follower answers a linearizable read without waiting for its leader's events (law of stubs).
+    LinearizableReadEarly = "linearizable-read-early",
     /// A new leader leaves out the timers that were due before it led (law of timers).
     OverdueTimersSkipped = "overdue-timers-skipped",
     /// The next event of a stream overtakes one that has failed (law of groups).

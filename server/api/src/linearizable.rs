@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Refusal};
 use anabranch_engine::gateway::Gateway;
 use anabranch_engine::gateway::forward::{forwarded_for, passed_on, set_shard};
@@ -53,6 +54,9 @@ async fn await_own(shard: &Shard, deadline: Instant) -> Result<(), Status> {
 /// Waits until this node holds the events that the leader holds after [`await_own`].
 async fn await_leader(gateway: &Gateway, shard: &Shard, deadline: Instant) -> Result<(), Status> {
     let Some(address) = other_leader(shard) else { return await_own(shard, deadline).await };
+    if planted::is(Bug::LinearizableReadEarly) {
+        return Ok(());
+    }
     let message = v1::StatusRequest { shard: shard.id().0.into() }.encode_to_vec();
     let mut request = passed_on(Bytes::from(message), WITHIN);
     set_shard(request.metadata_mut(), shard.id());

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anabranch_core::planted::{self, Bug};
 use anabranch_proto::convert::{refusal_of, refused};
 use anabranch_proto::v1;
 use anabranch_proto::v1::refusal::{Reason, Unknown};
@@ -62,7 +63,8 @@ pub(super) struct Retry {
 
 impl Retry {
     pub(super) fn of(metadata: &MetadataMap) -> Option<Self> {
-        metadata.contains_key(PREVIOUS_ATTEMPTS).then(|| {
+        let is_ignored = planted::is(Bug::RetryHeaderIgnored);
+        (metadata.contains_key(PREVIOUS_ATTEMPTS) && !is_ignored).then(|| {
             let is_limited = within(metadata).is_some_and(|left| left <= DEADLINE_MAX);
             Self { age_ms: if is_limited { short_ms(DEADLINE_MAX).into() } else { u64::MAX } }
         })

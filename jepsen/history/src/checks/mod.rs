@@ -39,6 +39,7 @@ pub mod selections;
 pub mod sessions;
 pub mod shards;
 pub mod stamps;
+pub mod stubs;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod timers;
@@ -113,6 +114,7 @@ pub fn with_reports(evidence: &Evidence, reports: &Reports) -> Vec<Verdict> {
         kurrentdb::check(&case, reports.log(), &reports.sessions),
         timers::check(&evidence.expectations, reports.log(), &reports.alarms),
         feeds::check(&evidence.expectations, reports.log(), &reports.followed),
+        stubs::check(&evidence.expectations, reports.log(), &reports.tills),
         webhooks::check(&reports.hooks),
         backups::check(&reports.backups),
     ];

@@ -13,6 +13,7 @@ mod observe;
 mod purging;
 mod residency;
 mod sharded;
+mod stubs;
 mod timers;
 mod verdicts;
 mod waiting;

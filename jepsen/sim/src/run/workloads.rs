@@ -11,8 +11,8 @@ use tokio::sync::watch;
 
 use super::hosts::{Shared, Stage};
 use super::{
-    backups, conditions, feeds, guarded, kafka, kurrentdb, purging, residency, sharded, timers,
-    webhooks,
+    backups, conditions, feeds, guarded, kafka, kurrentdb, purging, residency, sharded, stubs,
+    timers, webhooks,
 };
 use crate::cluster::Cluster;
 use crate::feature::{Feature, Features};
@@ -69,7 +69,7 @@ impl Workload {
     }
 }
 
-static ALL: [Workload; 16] = [
+static ALL: [Workload; 17] = [
     Workload {
         clients: Some(guarded::clients),
         has_rested: |reports, _| reports.met.busy.is_empty(),
@@ -138,6 +138,11 @@ static ALL: [Workload; 16] = [
         clients: Some(webhooks::clients),
         has_rested: |reports, _| reports.hooks.busy.is_empty(),
         ..Workload::of(Feature::Webhooks, &[checks::webhooks::HOOKED])
+    },
+    Workload {
+        clients: Some(stubs::clients),
+        has_rested: |reports, _| reports.tills.busy.is_empty(),
+        ..Workload::of(Feature::Stubs, &[checks::stubs::TILLS])
     },
     Workload { clients: Some(backups::clients), ..Workload::of(Feature::Backups, &[]) },
     Workload {
