@@ -3,6 +3,9 @@
 //! openraft sends one after each commit. It costs both nodes nearly as much as a small entry, and competes with the
 //! next append for their cores. But the next entry brings the same news. So while entries follow closely, a notice waits
 //! for the next one, and is then dropped. To Raft, that is a lost message.
+//!
+//! A writer that reads its events from a follower sends nothing while their notice waits. So if waits are soon in vain,
+//! they pause.
 
 use std::time::Duration;
 
@@ -12,14 +15,22 @@ use crate::types::AppendRequest;
 
 /// Longest time that a notice waits. Readers of a follower may see an event that much later.
 const WAIT: Duration = Duration::from_millis(2);
+/// Fewest notices that a series of waits must save to make up for its last wait, which is in vain.
+const SAVED_MIN: u32 = 8;
+/// Number of commits without a wait, after a series that has saved fewer.
+const PAUSE: u32 = 64;
 
 /// Decides which appends to one node are sent at once.
 #[derive(Default)]
 pub(super) struct Notices {
     /// End of the wait that began with the first notice after the last entries.
     until: Option<Instant>,
-    /// True if entries came in time for the last such wait.
+    /// True if entries came in time for the last such wait, and there is no pause.
     is_worth_waiting: bool,
+    /// Number of notices that the current series of waits has saved.
+    saved: u32,
+    /// Number of commits until the pause ends.
+    pause: u32,
     waiting: Option<AppendRequest>,
 }
 
@@ -36,9 +47,22 @@ impl Notices {
                 return None;
             }
         } else if let Some(until) = self.until.take() {
-            self.is_worth_waiting = now < until;
+            self.on_entries(now < until);
         }
         Some(request)
+    }
+
+    /// Learns from the first entries after a notice.
+    fn on_entries(&mut self, are_in_time: bool) {
+        if !self.is_worth_waiting {
+            self.saved = 0;
+            self.pause = self.pause.saturating_sub(1);
+        } else if are_in_time {
+            self.saved = self.saved.saturating_add(1);
+        } else if self.saved < SAVED_MIN {
+            self.pause = PAUSE;
+        }
+        self.is_worth_waiting = are_in_time && self.pause == 0;
     }
 
     /// Returns the time at which the notice that waits has to be sent.

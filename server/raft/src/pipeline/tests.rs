@@ -226,6 +226,34 @@ fn a_notice_waits_only_while_entries_follow_closely() {
     }
 }
 
+/// A writer makes 1,000 appends, and reads from the follower after every `nth`. Returns the number of notices that
+/// waited: those that a read needed, and the others.
+fn waits_of_a_writer_that_reads_every(nth: u32) -> (u32, u32) {
+    let (mut now, mut notices) = (Instant::now(), Notices::default());
+    let (mut needed, mut saved) = (0, 0);
+    for append in 1..=1000 {
+        notices.pass(now, with_an_entry());
+        notices.pass(now, request());
+        match notices.due() {
+            Some(due) if append % nth == 0 => (now, needed) = (due, needed + 1),
+            Some(_) => saved += 1,
+            None => (),
+        }
+        now += Duration::from_micros(500);
+    }
+    (needed, saved)
+}
+
+#[test]
+fn a_writer_that_reads_from_a_follower_rarely_waits_for_a_notice() {
+    for nth in 1..=8 {
+        let (needed, _) = waits_of_a_writer_that_reads_every(nth);
+        assert!(needed <= 20, "{needed} reads waited, with a read every {nth} appends");
+    }
+    let (_, saved) = waits_of_a_writer_that_reads_every(100);
+    assert!(saved >= 950, "only {saved} notices were saved");
+}
+
 #[tokio::test]
 async fn the_last_notice_is_sent_whether_the_requests_end_or_pause() {
     let mut tasks = JoinSet::new();
