@@ -186,7 +186,7 @@ impl SessionToken {
 
 fn encode(kind: u8, context: &Context) -> Bytes {
     // Every append encodes two tokens. This is enough unless the names of regions are long.
-    let mut out = Vec::with_capacity(64 + 48 * context.iter().count());
+    let mut out = Vec::with_capacity(128 + 48 * context.iter().count());
     out.put(&[VERSION, kind]);
     if kind == SESSION {
         context.encode_stamped(&mut out);

@@ -118,6 +118,8 @@ impl Context {
 }
 
 fn put_entry(out: &mut Vec<u8>, place: usize, seq: Seq, stamp: Stamp) {
+    // Every append writes entries, and they nearly always fit into one carrier.
+    out.reserve(16);
     out.put_varint(place as u64 + 1);
     out.put_varint(seq.0);
     out.put_u64(stamp.0);

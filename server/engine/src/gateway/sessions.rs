@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use anabranch_core::context::LastStamp;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Origin, Refusal, Seq, Stamp};
-use anabranch_views::read::is_surely_intact;
+use anabranch_views::read::is_stamp_surely_intact;
 use parking_lot::Mutex;
 use tokio::time::{Duration, timeout};
 
@@ -61,10 +61,10 @@ impl Gateway {
         for last in seen.last_stamps().filter(|_| !planted::is(Bug::SessionStampIgnored)) {
             let Ok(shard) = self.shards().get(last.origin.shard) else { continue };
             let Some(last) = self.inner.compared.rest_of(last) else { continue };
-            let mut noted = Context::new();
-            noted.advance(&last.origin, last.seq);
-            noted.add_stamps([last.clone()]);
-            if !is_surely_intact(&**shard.state(), &noted) {
+            if !is_stamp_surely_intact(&**shard.state(), &last) {
+                let mut noted = Context::new();
+                noted.advance(&last.origin, last.seq);
+                noted.add_stamps([last.clone()]);
                 Box::pin(self.compare_on_disk(shard, &noted, last)).await?;
             }
         }

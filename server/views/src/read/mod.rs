@@ -68,7 +68,7 @@ pub use listen::Listeners;
 pub(crate) use matching::first_stored;
 pub use matching::{first_failure, guarded_streams, is_surely_met};
 pub use reader::{Content, Frame, Reader};
-pub use rollback::{is_surely_intact, last_stamps, replaced};
+pub use rollback::{is_stamp_surely_intact, is_surely_intact, last_stamps, replaced};
 pub use span::Span;
 pub use spec::{Direction, From, Spec, Target, Tuning};
 pub use stream::{newest, visit};

@@ -35,12 +35,15 @@ pub fn last_stamps(view: &impl View, order: ReadOrder) -> Vec<LastStamp> {
 
 /// Returns true if [`replaced`] would find nothing. It does not use the disk, so false proves nothing.
 pub fn is_surely_intact(view: &impl View, cursor: &Context) -> bool {
-    cursor.last_stamps().all(|last| {
-        let stamp_of = |seq: Seq| view.store().stamp_at_hand(&last.origin, seq);
-        let is_same = |start: TermStart| stamp_of(start.seq) == Some(start.stamp);
-        in_doubt(view, &last).is_none_or(|held| stamp_of(held).is_some_and(|it| it <= last.stamp))
-            && starts_in_doubt(view, &last).all(is_same)
-    })
+    cursor.last_stamps().all(|last| is_stamp_surely_intact(view, &last))
+}
+
+/// Does the same as [`is_surely_intact`] for one of the [stamps](Context::last_stamps).
+pub fn is_stamp_surely_intact(view: &impl View, last: &LastStamp) -> bool {
+    let stamp_of = |seq: Seq| view.store().stamp_at_hand(&last.origin, seq);
+    let is_same = |start: TermStart| stamp_of(start.seq) == Some(start.stamp);
+    in_doubt(view, last).is_none_or(|held| stamp_of(held).is_some_and(|it| it <= last.stamp))
+        && starts_in_doubt(view, last).all(is_same)
 }
 
 /// Returns the events of a cursor in whose place the shard holds others. May wait for the disk.
