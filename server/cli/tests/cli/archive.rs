@@ -17,6 +17,8 @@ use crate::lifecycle::{at, try_at};
 use crate::region::{Region, eventually, one_region};
 
 /// Returns true if a file below `path` has the text. Files may vanish in the meantime.
+///
+/// Payloads end in `!end`. A shorter mark would by chance also follow the name of a category in an index.
 fn holds(path: &Path, text: &str) -> bool {
     match std::fs::read_dir(path) {
         Ok(files) => files.flatten().any(|file| holds(&file.path(), text)),
@@ -38,13 +40,16 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
     let client = client("eu", &eu);
     for text in ["secret", "public", "newer", "newest"] {
         client
-            .append(format!("{text}-1"), vec![event("Noted").payload(text.repeat(10) + "!"); 1_100])
+            .append(
+                format!("{text}-1"),
+                vec![event("Noted").payload(text.repeat(10) + "!end"); 1_100],
+            )
             .await
             .unwrap();
     }
     client.truncate("public-1", 1).await.unwrap();
-    eventually("the old events have moved", || !is_in_log(&eu, "public!"));
-    assert!(holds(&archive, "secret!") && at(&eu, "status").contains("moved to the archive"));
+    eventually("the old events have moved", || !is_in_log(&eu, "public!end"));
+    assert!(holds(&archive, "secret!end") && at(&eu, "status").contains("moved to the archive"));
     let read =
         async |stream| client.read_stream(stream).timeout(Duration::from_secs(5)).collect().await;
 
@@ -72,8 +77,8 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
     let backups = ["before", "after"].map(|name| dir.path().join(name));
     at(&eu, &format!("backup create {}", backups[0].display()));
     client.delete("secret-1").await.unwrap();
-    eventually("the deleted bytes leave the archive", || !holds(&archive, "secret!"));
-    assert!(!holds(&eu.data(), "secret!"), "nor are they in the cache");
+    eventually("the deleted bytes leave the archive", || !holds(&archive, "secret!end"));
+    assert!(!holds(&eu.data(), "secret!end"), "nor are they in the cache");
     assert_eq!(read("public-1").await.unwrap().len(), 1_100);
 
     // The older backup still has the deleted bytes. A restore must not show them.
@@ -81,7 +86,7 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
     for backup in &backups {
         at(&eu, &format!("backup create {}", backup.display()));
     }
-    assert!(holds(&backups[0], "secret!"));
+    assert!(holds(&backups[0], "secret!end"));
     renumber(&eu, 2);
     edit_config(&eu, |config| config.replace("archive = ", "# archive = "));
     for backup in &backups {
@@ -104,7 +109,7 @@ async fn after_a_purge_the_archive_is_checked_and_not_needed_for_a_start() {
     eu.start();
     let client = client("eu", &eu);
     let fill = async |text: &str| {
-        let events = vec![event("Noted").payload(text.repeat(10) + "!"); 1_100];
+        let events = vec![event("Noted").payload(text.repeat(10) + "!end"); 1_100];
         client.append(format!("{text}-1"), events).await.unwrap();
     };
     fill("secret").await;
@@ -117,7 +122,7 @@ async fn after_a_purge_the_archive_is_checked_and_not_needed_for_a_start() {
     for text in ["middle", "newer", "newest"] {
         fill(text).await;
     }
-    eventually("the old events have moved", || !is_in_log(&eu, "middle!"));
+    eventually("the old events have moved", || !is_in_log(&eu, "middle!end"));
     assert!(!at(&eu, "archive verify").contains("has 0 objects"));
     let events = at(&eu, "read --category public") + &at(&eu, "read --category middle");
 
@@ -155,12 +160,15 @@ async fn a_folder_that_is_not_mounted_gets_no_segments_and_the_status_says_so() 
     eu.start();
     let client = client("eu", &eu);
     for text in ["first", "second", "third", "fourth"] {
-        client.append("note-1", event("Noted").payload(text.repeat(20_000) + "!")).await.unwrap();
+        client
+            .append("note-1", event("Noted").payload(text.repeat(20_000) + "!end"))
+            .await
+            .unwrap();
     }
     eventually("the share is missed", || at(&eu, "status").contains("is it mounted?"));
     // This fails unless the mount point is still empty.
     std::fs::rename(&share, &archive).unwrap();
-    eventually("the old events have moved", || !is_in_log(&eu, "first!"));
+    eventually("the old events have moved", || !is_in_log(&eu, "first!end"));
     assert_eq!(client.read_stream("note-1").collect().await.unwrap().len(), 4);
 }
 

@@ -33,11 +33,11 @@ async fn the_leader_writes_it_again_from_the_backup() {
     eu.configure(&format!("backup = {{ to = {place:?}, every = \"1s\", keep = \"2s\" }}"));
     eu.start();
     fill(&eu, &["first", "second", "third", "newer", "newest"]).await;
-    eventually("the backup has the parts", || holds(&place.join("eu/parts"), "third!"));
+    eventually("the backup has the parts", || holds(&place.join("eu/parts"), "third!end"));
     let events = at(&eu, "read --all");
     eu.stop();
-    std::fs::remove_file(object_with(&archive, "first!")).unwrap();
-    std::fs::write(object_with(&archive, "third!"), "not the object").unwrap();
+    std::fs::remove_file(object_with(&archive, "first!end")).unwrap();
+    std::fs::write(object_with(&archive, "third!end"), "not the object").unwrap();
     eu.start();
     eventually("the archive is whole", || try_at(&eu, "archive verify").is_ok());
     begins_with(&eu, "regional", &events);
@@ -55,17 +55,17 @@ async fn a_generation_that_began_before_the_move_has_its_events_too() {
     edit_config(&eu, |config| config.replace(r#", after = "0s""#, r#", after = "1h""#));
     eu.start();
     fill(&eu, &["first", "second", "third", "newer", "newest"]).await;
-    eventually("the backup has the events", || holds(&place, "newest!"));
+    eventually("the backup has the events", || holds(&place, "newest!end"));
     eu.stop();
     edit_config(&eu, |config| config.replace(r#", after = "1h""#, r#", after = "0s""#));
     eu.start();
-    eventually("the old events have moved", || has_moved(&eu, "third!"));
+    eventually("the old events have moved", || has_moved(&eu, "third!end"));
     assert!(!place.join("eu/parts").exists());
     let events = at(&eu, "read --all");
     eu.stop();
-    let lost = object_with(&archive, "first!");
+    let lost = object_with(&archive, "first!end");
     std::fs::remove_file(&lost).unwrap();
-    std::fs::remove_file(object_with(&archive, "third!")).unwrap();
+    std::fs::remove_file(object_with(&archive, "third!end")).unwrap();
     eu.start();
     eventually("the archive is whole", || {
         let give_up = format!("archive give-up {} --yes", name_of(&archive, &lost));
@@ -83,9 +83,9 @@ async fn a_node_joins_without_it_and_an_operator_gives_its_events_up() {
     nodes[..3].iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
     fill(&nodes[0], &["first", "second", "third", "newer", "newest"]).await;
     for node in &nodes[..3] {
-        eventually("the old events have moved", || has_moved(node, "third!"));
+        eventually("the old events have moved", || has_moved(node, "third!end"));
     }
-    let lost = object_with(&archive, "third!");
+    let lost = object_with(&archive, "third!end");
     let content = anabranch_log::compressed::expand(std::fs::read(&lost).unwrap());
     let is_lost = |stream: &str| String::from_utf8_lossy(&content).contains(stream);
     let streams = ["first-1", "second-1", "third-1", "newer-1", "newest-1"];
@@ -115,7 +115,7 @@ async fn a_node_joins_without_it_and_an_operator_gives_its_events_up() {
     for (order, before) in ["regional", "global"].into_iter().zip(&before) {
         assert_eq!(&Vec::from_iter(read(&nodes[3], order).lines().map(str::to_owned)), before);
     }
-    assert!(!at(&nodes[0], "read --stream third-1").contains("third!"));
+    assert!(!at(&nodes[0], "read --stream third-1").contains("third!end"));
     fill(&nodes[0], &["third"]).await;
     assert_eq!(at(&nodes[0], "read --stream third-1").matches("third-1").count(), 120);
 }
@@ -133,9 +133,9 @@ async fn nothing_is_given_up_while_a_node_may_have_its_own_copy() {
     eventually("node 4 votes", || try_at(&nodes[0], "members --voters 1,2,3,4").is_ok());
     fill(&nodes[0], &["first", "second", "third", "newer", "newest"]).await;
     for node in &nodes[..3] {
-        eventually("the old events have moved", || has_moved(node, "third!"));
+        eventually("the old events have moved", || has_moved(node, "third!end"));
     }
-    let lost = object_with(&archive, "third!");
+    let lost = object_with(&archive, "third!end");
     std::fs::remove_file(&lost).unwrap();
     let give_up = format!("archive give-up {} --yes", name_of(&archive, &lost));
     refused(&nodes[0], &give_up, "node 4 has not switched to the object");
@@ -171,7 +171,7 @@ async fn aggregates_and_their_copies_lose_the_events_that_are_given_up() {
     fill(&eu, &["fourth", "fifth", "sixth"]).await;
     note(&["note-ends", "note-last"]).await;
     fill(&eu, &["seventh", "eighth", "newer", "newest"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "eighth!"));
+    eventually("the old events have moved", || has_moved(&eu, "eighth!end"));
     let counts = |page: &ChangePage| {
         let row = |change: &Change| {
             let value = &change.aggregate.as_ref()?.value;
@@ -223,7 +223,7 @@ async fn a_copy_begins_again_although_the_node_is_stuck_before_its_definition() 
     fill(&eu, &["fourth", "fifth", "sixth", "newer", "newest"]).await;
     define("note").await;
     client.append("note-kept", noted()).await.unwrap();
-    eventually("the old events have moved", || has_moved(&eu, "sixth!"));
+    eventually("the old events have moved", || has_moved(&eu, "sixth!end"));
     let before = client.changes("note").page().await.unwrap();
     assert_eq!(before.changes.len(), 2);
 
@@ -247,8 +247,8 @@ async fn a_backup_after_giving_up_can_be_restored() {
     let archive = tier(&eu, dir.path(), |_| ());
     eu.start();
     fill(&eu, &["first", "second", "third", "newer", "newest"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "third!"));
-    let lost = object_with(&archive, "first!");
+    eventually("the old events have moved", || has_moved(&eu, "third!end"));
+    let lost = object_with(&archive, "first!end");
     std::fs::remove_file(&lost).unwrap();
     at(&eu, &format!("archive give-up {} --yes", name_of(&archive, &lost)));
     let (events, backup) = (at(&eu, "read --all"), dir.path().join("backup"));
@@ -269,8 +269,8 @@ async fn events_that_another_region_may_hold_are_not_given_up() {
     let archive = tier(&eu, dir.path(), |_| ());
     eu.start();
     fill(&eu, &["first", "second", "newer", "newest"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "first!"));
-    let lost = object_with(&archive, "first!");
+    eventually("the old events have moved", || has_moved(&eu, "first!end"));
+    let lost = object_with(&archive, "first!end");
     std::fs::remove_file(&lost).unwrap();
     let give_up = format!("archive give-up {} --yes", name_of(&archive, &lost));
     refused(&eu, &give_up, "`anabranch regions rebuild`");
@@ -283,10 +283,10 @@ async fn reads_that_wait_for_an_object_leave_their_turns_to_a_read_of_recent_eve
     let archive = tier(&eu, dir.path(), |it| it.log.purge_after = Span::millis(3_600_000));
     eu.start();
     fill(&eu, &["first", "second", "newer", "newest"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eventually("the old events have moved", || has_moved(&eu, "first!end"));
     eu.stop();
     // Nobody writes into this pipe, so the node waits for it as for a store that does not answer.
-    let silent = object_with(&archive, "first!");
+    let silent = object_with(&archive, "first!end");
     std::fs::remove_file(&silent).unwrap();
     assert!(Command::new("mkfifo").arg(&silent).status().unwrap().success());
     eu.start();

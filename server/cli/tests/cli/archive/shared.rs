@@ -34,7 +34,7 @@ pub(super) async fn fill(node: &Region, texts: &[&str]) {
     eventually("the region serves", || try_at(node, "health").is_ok());
     let client = client("eu", node);
     for text in texts {
-        let events = vec![event("Noted").payload(text.repeat(600 / text.len()) + "!"); 120];
+        let events = vec![event("Noted").payload(text.repeat(600 / text.len()) + "!end"); 120];
         client.append(format!("{text}-1"), events).await.unwrap();
     }
 }
@@ -62,7 +62,7 @@ async fn purged_events_leave_the_archive_and_a_new_node_stores_none_of_it() {
     nodes[..3].iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
     fill(&nodes[0], &[&["kept"][..], &["gone"; 30], &["newer", "newest", "last"]].concat()).await;
     for node in &nodes[..3] {
-        eventually("the old events have moved", || has_moved(node, "gone!"));
+        eventually("the old events have moved", || has_moved(node, "gone!end"));
     }
     let full = bytes_in(&archive);
     let listed = bytes_in(&nodes[0].data().join("shard-0/snapshot/current"));
@@ -74,16 +74,16 @@ async fn purged_events_leave_the_archive_and_a_new_node_stores_none_of_it() {
         bytes_in(&nodes[0].data().join("shard-0/snapshot/current")) < listed / 2
     });
     std::thread::sleep(Duration::from_secs(1));
-    assert!(holds(&archive, "gone!"));
+    assert!(holds(&archive, "gone!end"));
     nodes[2].spawn(crate::anabranch::<&str>([]));
     eventually("the archive shrinks", || {
-        !holds(&archive, "gone!") && bytes_in(&archive) < full / 4
+        !holds(&archive, "gone!end") && bytes_in(&archive) < full / 4
     });
 
     let events = at(&nodes[0], "read --all");
     nodes[3].spawn(crate::anabranch::<&str>([]));
     eventually("node 4 votes", || try_at(&nodes[0], "members --voters 1,2,3,4").is_ok());
-    assert!(has_moved(&nodes[3], "kept!"));
+    assert!(has_moved(&nodes[3], "kept!end"));
     begins_with(&nodes[3], "regional", &events);
     at(&nodes[3], "archive verify --from-node 4");
 }
@@ -125,11 +125,11 @@ async fn a_new_node_gets_keys_and_aggregates_without_reading_the_archived_events
     }
     fill(&nodes[0], &["third", "newer", "newest"]).await;
     for node in &nodes[..3] {
-        eventually("the old events have moved", || has_moved(node, "third!"));
+        eventually("the old events have moved", || has_moved(node, "third!end"));
     }
     // The views are written every two seconds.
     std::thread::sleep(Duration::from_secs(3));
-    let oldest = files_in(&archive).into_iter().find(|file| holds(file, "first!")).unwrap();
+    let oldest = files_in(&archive).into_iter().find(|file| holds(file, "first!end")).unwrap();
     let whole = std::fs::read(&oldest).unwrap();
     std::fs::write(&oldest, [&[0; 200], &whole[200..]].concat()).unwrap();
 
@@ -175,7 +175,7 @@ async fn without_the_archive_and_its_index_a_node_checks_conditions_and_reads_re
         let files = files_in(&eu.data().join("shard-0/snapshot"));
         files.iter().filter(|file| file.extension().is_some_and(|it| it == "idx")).count()
     };
-    let parts = || files_in(&archive).iter().filter(|file| holds(file, "middle!")).count();
+    let parts = || files_in(&archive).iter().filter(|file| holds(file, "middle!end")).count();
     eventually("index files leave the disk", || parts() > 20 && copies() < 19);
     // Each start writes one more event.
     let recent = ["--all --limit 3", "--all --order global --limit 3", "--category old --limit 1"];
@@ -211,19 +211,20 @@ async fn generations_of_a_backup_share_parts_and_restore_a_region_without_its_ar
     let archive = tier(&eu, dir.path(), |_| ());
     eu.start();
     fill(&eu, &["public", "secret", "more", "newer", "newest"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "more!"));
+    eventually("the old events have moved", || has_moved(&eu, "more!end"));
     eu.stop();
     let to = dir.path().join("backups");
     std::fs::create_dir(&to).unwrap();
     eu.configure(&format!("backup = {{ to = {to:?}, every = \"1s\", keep = \"1s\" }}"));
     eu.start();
     let (place, parts) = (to.join("eu"), to.join("eu/parts"));
-    eventually("the parts are copied", || parts.exists() && holds(&parts, "secret!"));
-    let public = || Vec::from_iter(files_in(&parts).into_iter().filter(|it| holds(it, "public!")));
+    eventually("the parts are copied", || parts.exists() && holds(&parts, "secret!end"));
+    let public =
+        || Vec::from_iter(files_in(&parts).into_iter().filter(|it| holds(it, "public!end")));
     eventually("it deletes", || try_at(&eu, "delete secret-1").is_ok());
     let events = at(&eu, "read --all");
     let first = public();
-    eventually("the deleted payloads leave the backups", || !holds(&place, "secret!"));
+    eventually("the deleted payloads leave the backups", || !holds(&place, "secret!end"));
     assert!(first.len() == 1 && public() == first);
     destroy(&mut eu);
     at(&eu, "backup verify");
@@ -239,14 +240,14 @@ async fn generations_of_a_backup_share_parts_and_restore_a_region_without_its_ar
     assert!(crate::text(&served.stderr).contains("has an unfinished restore"));
     std::fs::remove_dir_all(eu.data()).unwrap();
     at(&eu, &restore);
-    assert!(holds(&archive, "public!") && !holds(&eu.data(), "public!"));
+    assert!(holds(&archive, "public!end") && !holds(&eu.data(), "public!end"));
     let uploaded =
-        || Vec::from_iter(files_in(&archive).into_iter().filter(|it| holds(it, "public!")));
+        || Vec::from_iter(files_in(&archive).into_iter().filter(|it| holds(it, "public!end")));
     let first = uploaded();
     eu.start();
     begins_with(&eu, "regional", &events);
     fill(&eu, &["later", "newer", "newest"]).await;
-    eventually("newer events follow", || has_moved(&eu, "later!"));
+    eventually("newer events follow", || has_moved(&eu, "later!end"));
     assert!(uploaded() == first && !at(&eu, "status").contains("no replaced objects"));
 }
 
@@ -257,7 +258,7 @@ async fn a_recovered_region_copies_its_parts_and_leaves_those_of_its_former_life
     let archive = tier(&eu, dir.path(), |_| ());
     eu.start();
     fill(&eu, &["secret", "public", "newer", "newest"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "public!"));
+    eventually("the old events have moved", || has_moved(&eu, "public!end"));
     let mut lives = std::fs::read_dir(archive.join("eu")).unwrap().flatten();
     let former = lives.find(|it| it.path().is_dir()).unwrap().path();
     eu.stop();
@@ -269,11 +270,13 @@ async fn a_recovered_region_copies_its_parts_and_leaves_those_of_its_former_life
     let new = lives().find(is_new).unwrap();
     eventually("it deletes", || try_at(&eu, "delete secret-1").is_ok());
     let events = at(&eu, "read --all");
-    eventually("the deleted bytes leave the new life", || !holds(&new, "secret!"));
-    assert!(holds(&former, "secret!") && former.join("shard-0/0/forked").exists());
+    eventually("the deleted bytes leave the new life", || !holds(&new, "secret!end"));
+    assert!(holds(&former, "secret!end") && former.join("shard-0/0/forked").exists());
     eventually("it asks for a prune", || at(&eu, "status").contains("`anabranch archive prune`"));
-    assert!(at(&eu, "archive prune").contains("unused: eu/") && holds(&former, "secret!"));
-    assert!(at(&eu, "archive prune --yes").contains("removed eu/") && !holds(&archive, "secret!"));
+    assert!(at(&eu, "archive prune").contains("unused: eu/") && holds(&former, "secret!end"));
+    assert!(
+        at(&eu, "archive prune --yes").contains("removed eu/") && !holds(&archive, "secret!end")
+    );
     eventually("it asks no more", || !at(&eu, "status").contains("archive prune"));
     at(&eu, "archive verify");
     eu.kill();
@@ -288,17 +291,17 @@ async fn older_disks_leave_the_branch_that_their_lost_future_has_written() {
     let archive = tier(&eu, dir.path(), |config| config.log.purge_after = Span::millis(3_600_000));
     eu.start();
     fill(&eu, &["first", "second", "third"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eventually("the old events have moved", || has_moved(&eu, "first!end"));
     eu.stop();
     save_disk(&eu);
     eu.start();
     fill(&eu, &["lost", "later", "latest"]).await;
-    eventually("the future has moved", || holds(&archive, "lost!"));
+    eventually("the future has moved", || holds(&archive, "lost!end"));
     roll_back(&mut eu);
     eu.start();
     fill(&eu, &["other", "newer", "newest"]).await;
     let events = at(&eu, "read --all");
-    eventually("the new history has moved", || has_moved(&eu, "other!"));
+    eventually("the new history has moved", || has_moved(&eu, "other!end"));
     eu.kill();
     eu.start();
     begins_with(&eu, "regional", &events);
@@ -312,7 +315,7 @@ async fn a_lost_object_keeps_no_newer_segment_on_the_disk() {
     let archive = tier(&eu, dir.path(), |_| ());
     eu.start();
     fill(&eu, &["first", "second", "third"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eventually("the old events have moved", || has_moved(&eu, "first!end"));
     eu.stop();
     let mut lives = std::fs::read_dir(archive.join("eu")).unwrap().flatten();
     let parts = lives.find(|it| it.path().is_dir()).unwrap().path().join("shard-0/0/parts-000000");
@@ -321,7 +324,7 @@ async fn a_lost_object_keeps_no_newer_segment_on_the_disk() {
     std::fs::remove_dir_all(parts).unwrap();
     eu.start();
     fill(&eu, &["fourth", "newer", "newest"]).await;
-    eventually("newer events have moved", || has_moved(&eu, "fourth!"));
+    eventually("newer events have moved", || has_moved(&eu, "fourth!end"));
     assert!(at(&eu, "status").contains("it is missing"));
     let read = client("eu", &eu).read_stream("first-1").timeout(Duration::from_secs(2));
     let error = anyhow::Error::from(read.collect().await.unwrap_err());
@@ -373,7 +376,7 @@ async fn archived(edit: impl FnOnce(&mut Config)) -> (tempfile::TempDir, Region,
     let archive = tier(&eu, dir.path(), edit);
     eu.start();
     fill(&eu, &["first", "second", "third"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eventually("the old events have moved", || has_moved(&eu, "first!end"));
     eu.stop();
     (dir, eu, archive)
 }
@@ -392,9 +395,9 @@ async fn a_copy_of_the_disks_removes_no_object_until_it_takes_over() {
 
     // The original's grace period still counts.
     at(&copy, "backup take-over");
-    eventually("it replaces the part", || has_moved(&copy, "other!"));
+    eventually("it replaces the part", || has_moved(&copy, "other!end"));
     std::thread::sleep(Duration::from_secs(1));
-    assert!(holds(&archive, "first!"));
+    assert!(holds(&archive, "first!end"));
 }
 
 #[tokio::test]
@@ -423,11 +426,11 @@ async fn a_node_scrubs_the_archive_once_it_leads() {
     nodes.iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
     fill(&nodes[0], &["first", "second", "third"]).await;
     for node in &nodes {
-        eventually("the old events have moved", || has_moved(node, "first!"));
+        eventually("the old events have moved", || has_moved(node, "first!end"));
     }
     // Each node makes its first pass by then.
     tokio::time::sleep(Duration::from_secs(8)).await;
-    let part = files_in(&archive).into_iter().find(|file| holds(file, "first!")).unwrap();
+    let part = files_in(&archive).into_iter().find(|file| holds(file, "first!end")).unwrap();
     let mut bytes = std::fs::read(&part).unwrap();
     bytes[100] ^= 1;
     std::fs::write(part, bytes).unwrap();
@@ -446,7 +449,7 @@ async fn a_copy_that_hears_another_region_writes_nothing_to_the_archive() {
     let archive = tier(&eu, dir.path(), |_| ());
     eu.start();
     fill(&eu, &["first", "second", "third"]).await;
-    eventually("the old events have moved", || has_moved(&eu, "first!"));
+    eventually("the old events have moved", || has_moved(&eu, "first!end"));
     eu.stop();
     let (_own, mut copy) = copy_of(&eu);
     let addresses = Config::read(copy.config().as_ref()).unwrap().nodes;
