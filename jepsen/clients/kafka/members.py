@@ -9,6 +9,21 @@ from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from librdkafka import Record, checked
 
 
+def have_committed(members, stopped):
+    """Commits for members whose threads have ended. In a rebalance, lets all `stopped` ones take part, and returns false."""
+    try:
+        for member in members:
+            member.commit()
+    except KafkaException as refusal:
+        # A cooperative rebalance has a second round, which may begin after all partitions have an owner.
+        if refusal.args[0].code() not in (KafkaError.ILLEGAL_GENERATION, KafkaError.REBALANCE_IN_PROGRESS):
+            raise
+        for member in stopped:
+            member.poll()
+        return False
+    return True
+
+
 class Group:
     """All members, and the records that they have handled. The members leave when the `with` block ends."""
 
@@ -43,8 +58,8 @@ class Group:
             member.raise_failure()
         # The first to close begins a rebalance. If librdkafka has heard of one, `close` leaves the group before it
         # calls `on_revoke`, and the commit there fails with any broker. So the others commit beforehand.
+        eventually(f"{self.name}: the members commit", lambda: have_committed(members[1:], members))
         for member in members[1:]:
-            member.commit()
             member.owned = set()
         for member in members:
             member.consumer.close()
@@ -96,8 +111,7 @@ class Member:
                 self.group.topics, on_assign=self.on_assign, on_revoke=self.on_revoke, on_lost=self.on_lost
             )
             while self.follow_orders():
-                if (message := self.consumer.poll(0.1)) is not None:
-                    self.handle(message)
+                self.poll()
         except KafkaError as failure:
             # It can be raised, but it is no `BaseException`.
             self.failure = KafkaException(failure)
@@ -116,6 +130,10 @@ class Member:
             except KafkaException as refusal:
                 done.set_exception(refusal)
         return done is not None
+
+    def poll(self):
+        if (message := self.consumer.poll(0.1)) is not None:
+            self.handle(message)
 
     def handle(self, message):
         if message.error():
