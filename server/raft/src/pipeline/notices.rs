@@ -4,8 +4,8 @@
 //! next append for their cores. But the next entry brings the same news. So while entries follow closely, a notice waits
 //! for the next one, and is then dropped. To Raft, that is a lost message.
 //!
-//! A writer that reads its events from a follower sends nothing while their notice waits. So if waits are soon in vain,
-//! they pause.
+//! A writer that reads its events from a follower sends nothing while their notice waits. So if the waits save only a few
+//! notices, the leader sends the next ones at once for a while.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const PAUSE: u32 = 64;
 pub(super) struct Notices {
     /// End of the wait that began with the first notice after the last entries.
     until: Option<Instant>,
-    /// True if entries came in time for the last such wait, and there is no pause.
+    /// True if entries came in time for the last such wait, and `pause` is 0.
     is_worth_waiting: bool,
     /// Number of notices that the current series of waits has saved.
     saved: u32,
