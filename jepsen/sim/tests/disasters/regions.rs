@@ -118,3 +118,33 @@ fn a_removal_that_waits_for_compacted_events_of_the_lost_region_says_so() {
         assert!(said.contains("Changed"), "{said}");
     });
 }
+
+/// The successor restarts, and its session with the neighbour comes late. It then hears the lost region's last word as news.
+#[test]
+fn a_lost_region_does_not_answer_because_a_neighbour_repeats_its_last_word() {
+    for_seeds(120..122, |seed| {
+        let mut trial = Trial::start_with(seed, 3, |shape| Shape {
+            nodes: vec![1, 1, 1],
+            shards: None,
+            ..shape
+        });
+        let lost = trial.nodes[0];
+        let [successor, _] = OTHERS;
+        trial.append_some(lost);
+        let remove = || [(region_name(0).parse().unwrap(), Goal::Seal(Terms::default()))].into();
+        trial.cluster.seat(successor).regions.send_replace(remove());
+        trial.wait(PATIENCE);
+        let said = trial.cluster.journal().text();
+        assert!(said.contains("r1 answers"), "a region that runs is not removed: {said}");
+
+        trial.stop(&[lost, successor]);
+        trial.wait(3 * ELECTION);
+        trial.cluster.set_delay(1, 2, Duration::from_millis(400 + 100 * (seed % 2)));
+        trial.cluster.restart(successor);
+        trial.wait(ELECTION);
+        trial.cluster.set_distances();
+        trial.wait(5 * ELECTION);
+        let said = trial.cluster.journal().text().split_off(said.len());
+        assert!(said.contains("Changed") && !said.contains("r1 answers"), "{said}");
+    });
+}

@@ -43,6 +43,14 @@ pub enum ChangeError {
         /// Obstacle, and the next step.
         problem: &'static str,
     },
+    /// The change is only for a region that is silent.
+    #[error("{region} answers, {remedy}")]
+    Answers {
+        /// Region that was named.
+        region: RegionName,
+        /// Consequence, and the next step.
+        remedy: &'static str,
+    },
     /// Only the home of a counter can append to it.
     #[error(
         "rights to {stream} are to be taken over, but its home is {home}; first run `anabranch homes move '{homed}' \

@@ -12,6 +12,7 @@ mod lag;
 mod park;
 mod renew;
 mod seal;
+mod silence;
 mod standby;
 mod trust;
 mod unattended;
@@ -39,8 +40,6 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// Silence after which a region may be given up.
 const ALIVE_WITHIN: Duration = Duration::from_secs(3);
-/// Time that the last word of a region may take through a neighbour, which relays it with a heartbeat.
-const RELAYED_WITHIN: Duration = Duration::from_millis(1_500);
 
 /// Part that an operator wants a region to have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -195,17 +194,6 @@ impl Procedure<'_> {
         self.wait(unheard).await
     }
 
-    /// Gives the region time for a sign of life. A leader that was just elected has not heard any region yet.
-    async fn listen(&self) -> Result<(), ChangeError> {
-        let problem = format!("it takes {ALIVE_WITHIN:?} to see if {} is silent", self.region);
-        self.pause(ALIVE_WITHIN, problem.clone()).await?;
-        let silent = self.look(|state, links| Some(links.to_member(state, self.region)?.silent));
-        match silent.and_then(|silent| ALIVE_WITHIN.checked_sub(silent)) {
-            Some(left) if left <= RELAYED_WITHIN => self.pause(left, problem).await,
-            _ => Ok(()),
-        }
-    }
-
     /// Makes a pause, or fails with the problem if the time is up.
     async fn pause(&self, pause: Duration, problem: String) -> Result<(), ChangeError> {
         if Instant::now() + pause >= self.deadline {
@@ -235,6 +223,10 @@ impl Procedure<'_> {
 
     fn unfit(&self, problem: &'static str) -> ChangeError {
         ChangeError::Unfit { region: self.region.clone(), problem }
+    }
+
+    fn answers(&self, remedy: &'static str) -> ChangeError {
+        ChangeError::Answers { region: self.region.clone(), remedy }
     }
 
     /// Refuses if this region could not use the homes of another one.

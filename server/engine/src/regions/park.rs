@@ -9,15 +9,16 @@ use super::{ChangeError, Deciders, Links, Procedure, Terms, obstacle};
 impl Procedure<'_> {
     pub(super) async fn park(&self, terms: &Terms) -> Result<(), ChangeError> {
         let Terms { deciders, why, .. } = terms;
-        if *deciders != Deciders::Majority {
-            self.listen().await?;
-        }
         let wish = |state: &Region, _: &Links| match self.status(state)? {
             Status::Parked => Ok(None),
             Status::Member => Ok(Some(Change::Park { life: self.life(state)?, why: why.clone() })),
             other => Err(self.unfit(obstacle(other))),
         };
-        self.decide(deciders, wish).await?;
+        let decide = || self.decide(deciders, wish);
+        match deciders {
+            Deciders::Majority => decide().await?,
+            Deciders::Alone(_) => self.unless_alive(decide).await?,
+        }
         // A holder that the majority did not need would still hold up the global order.
         self.wait(|state, links| {
             let problem = self.awaited_payloads(state, links)?;

@@ -11,21 +11,35 @@ use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
 
 /// Number of homes and counters that are taken over at the same time.
 const AT_ONCE: usize = 1_000;
-const ANSWERS: &str = "answers, and force-removing it could lose events; `anabranch regions leave` loses \
-                       nothing. If it is broken, stop its nodes first";
+const LEAVE_INSTEAD: &str = "and force-removing it could lose events; `anabranch regions leave` loses \
+                             nothing. If it is broken, stop its nodes first";
 
 impl Procedure<'_> {
     pub(super) async fn seal(&self, terms: &Terms) -> Result<(), ChangeError> {
         let before = self.look(|state, _| self.status(state))?;
         if matches!(before, Status::Member | Status::Parked) {
-            self.listen().await?;
-            // Before the other refusals, whose remedy would skip this one.
-            self.check_prepares(terms).await?;
+            self.unless_alive(|| async {
+                // Before the other refusals, whose remedy would skip this one.
+                self.check_prepares(terms).await?;
+                self.decide_seal(terms).await
+            })
+            .await?;
+        } else {
+            self.decide_seal(terms).await?;
         }
+        if before == Status::Guest
+            && self.look(|state, _| !state.membership().was_admitted(self.region))
+        {
+            return Ok(());
+        }
+        self.inherit(terms.take_rights).await
+    }
+
+    async fn decide_seal(&self, terms: &Terms) -> Result<(), ChangeError> {
         let wish = |state: &Region, links: &Links| match state.membership().status(self.region) {
             None | Some(Status::Sealed) => Ok(None),
             Some(Status::Member | Status::Parked) if links.is_alive(state, self.region) => {
-                Err(self.unfit(ANSWERS))
+                Err(self.answers(LEAVE_INSTEAD))
             }
             Some(_) => {
                 self.check_active(state)?;
@@ -37,13 +51,7 @@ impl Procedure<'_> {
             self.check_copies(terms).await?;
             self.check_branches().await?;
         }
-        self.decide(&terms.deciders, wish).await?;
-        if before == Status::Guest
-            && self.look(|state, _| !state.membership().was_admitted(self.region))
-        {
-            return Ok(());
-        }
-        self.inherit(terms.take_rights).await
+        self.decide(&terms.deciders, wish).await
     }
 
     pub(super) fn sealing(&self, why: &str) -> Change {

@@ -94,7 +94,7 @@ impl Procedure<'_> {
                  majority is lost, see docs/runbooks/last-region.md",
             ))
         } else if links.is_alive(state, self.region) {
-            Err(self.unfit("answers, so it can vote; ask without --accept-loss"))
+            Err(self.answers("so it can vote; ask without --accept-loss"))
         } else if !state.holds_all_final() {
             Err(self.unfit(
                 "was lost in the middle of the last change, and may have shown events that are \
