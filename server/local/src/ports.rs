@@ -4,11 +4,11 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// First port. The range lies below the ports that the system uses for outgoing connections, because such a
-/// connection could otherwise take a node's port while the node is down. It also avoids the ports of the demo
-/// and the benches.
-const FIRST: u32 = 10_000;
-const COUNT: u32 = 7_000;
+/// First port. The range lies above the ports that Linux uses for outgoing connections, because such a
+/// connection could otherwise take a node's port while the node is down. It also avoids the ports of the demo,
+/// the benches and the clients' `DevStore`, which know nothing of the claims below.
+const FIRST: u32 = 61_000;
+const COUNT: u32 = 4_500;
 /// Distance between the first ports of test processes that run at the same time.
 const APART: u32 = 97;
 
