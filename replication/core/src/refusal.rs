@@ -150,9 +150,7 @@ pub enum Refusal {
         next: u32,
     },
     /// The region does not hold yet what the caller has seen.
-    #[error(
-        "the region does not hold what the caller has seen, up to {missing}, after {waited:.1?}"
-    )]
+    #[error("the region does not hold what the caller has seen, up to {missing}")]
     NotCaughtUp {
         /// The newest events that are missing, by origin.
         missing: Context,

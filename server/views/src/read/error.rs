@@ -19,7 +19,7 @@ pub enum ReadError {
         problem: &'static str,
     },
     /// This node does not hold everything in the session token or cursor, and did not get it in time.
-    #[error("this node still lacks {missing} after {waited:.1?}")]
+    #[error("this node still lacks {missing}")]
     NotCaughtUp {
         /// Events that are missing.
         missing: Context,
