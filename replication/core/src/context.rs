@@ -11,7 +11,9 @@ pub use stamps::{LastStamp, TermStart};
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-use crate::codec::{DecodeError, Put, Reader};
+use carrier::Carried;
+
+use crate::codec::{DecodeError, Reader};
 use crate::id::{Dot, Origin, Seq, ShardId};
 
 /// Version vector: for each origin, the events from 1 to its number are in the cut.
@@ -81,9 +83,7 @@ impl Context {
             new.append(&mut self.seqs);
             *self = Self { notes: self.notes.take(), ..Self::of(new) };
         }
-        if !other.noted_stamps().is_empty() {
-            self.add_stamps(other.last_stamps());
-        }
+        self.merge_stamps(other);
     }
     /// Returns the events that both cuts hold.
     pub fn meet(&self, other: &Context) -> Context {
@@ -123,64 +123,37 @@ impl Context {
     }
     /// Appends the number of origins, then each origin and its number.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        Self::encode_entries(&self.seqs, out);
+        Carried::default().encode_after(&self.seqs, out);
     }
     /// Reads what [`encode`](Self::encode) wrote.
     pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Self::decode_entries(reader).map(Self::of)
+        Carried::decode(reader).map(|(seqs, _)| Self::of(seqs))
     }
 
     /// Appends the cut, its scope and its notes. [`decode`](Self::decode) reads the cut alone.
     pub(crate) fn encode_scoped(&self, out: &mut Vec<u8>) {
-        let carriers = self.scope.carriers().into_iter().chain(self.carriers_of_given());
-        let carriers = carriers.chain(self.carriers_of_stamps()).map(|origin| (origin, Seq(0)));
-        Self::encode_entries(&Vec::from_iter(self.seqs.iter().cloned().chain(carriers)), out);
+        let notes = Carried {
+            scope: self.scope.encode(),
+            given: self.encode_given(),
+            ..self.encode_stamps(self.given_or_cut())
+        };
+        notes.encode_after(&self.seqs, out);
     }
     /// Reads what [`encode_scoped`](Self::encode_scoped) wrote.
     pub(crate) fn decode_scoped(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let mut entries = Self::decode_entries(reader)?;
-        let empty = Vec::from_iter(entries.extract_if(.., |(_, seq)| *seq == Seq(0)));
-        let carriers = empty.iter().map(|(origin, _)| origin);
-        let mut cut = Self::of(entries);
-        cut.scope = Scope::carried_by(carriers.clone());
-        if let Some((before, now)) = cut.given_in(carriers.clone()) {
+        let (seqs, notes) = Carried::decode(reader)?;
+        let mut cut = Self::of(seqs);
+        cut.scope = Scope::decode(&notes.scope);
+        if let Some((before, now)) = cut.decode_given(notes.given) {
             cut.note_given(before, now);
         }
-        cut.read_stamps(carriers);
+        cut.read_stamps(&notes.stamps, &notes.terms);
         Ok(cut)
     }
 
     /// Appends the context with its stamps, and without its other notes.
     pub(crate) fn encode_stamped(&self, out: &mut Vec<u8>) {
-        if self.noted_stamps().is_empty() {
-            return self.encode(out);
-        }
-        let mut stamped = Self::sorted(self.seqs.clone());
-        stamped.add_stamps(self.last_stamps());
-        stamped.encode_scoped(out);
-    }
-
-    fn encode_entries(entries: &[(Origin, Seq)], out: &mut Vec<u8>) {
-        out.put_varint(entries.len() as u64);
-        for (origin, seq) in entries {
-            origin.encode(out);
-            out.put_varint(seq.0);
-        }
-    }
-
-    fn decode_entries(reader: &mut Reader) -> Result<Vec<(Origin, Seq)>, DecodeError> {
-        let count = reader.count("context", Origin::ENCODED_MIN + 1)?;
-        let mut seqs = Vec::with_capacity(count);
-        for _ in 0..count {
-            let origin = Origin::decode(reader)?;
-            let seq = Seq(reader.varint("context seq")?);
-            // As in bundles, half of the range stays unused, so that the next number always exists.
-            if seq.0 > u64::MAX / 2 {
-                return Err(DecodeError::Invalid { what: "context seq", value: seq.0 });
-            }
-            seqs.push((origin, seq));
-        }
-        Ok(seqs)
+        self.encode_stamps(self).encode_after(&self.seqs, out);
     }
 
     /// Makes a cut of numbers in any order. It sorts once, because a hostile token can name many origins.

@@ -44,8 +44,12 @@ impl RegionName {
     }
     /// Reads what [`encode`](Self::encode) wrote.
     pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let text = reader.text("region name")?;
-        Self::new(&text).map_err(|_| DecodeError::Text { what: "region name" })
+        Self::of_bytes(&reader.slice("region name")?)
+    }
+    /// Checks and wraps a name that was read from encoded bytes.
+    pub(crate) fn of_bytes(name: &[u8]) -> Result<Self, DecodeError> {
+        let name = str::from_utf8(name).ok().and_then(|name| Self::new(name).ok());
+        name.ok_or(DecodeError::Text { what: "region name" })
     }
 }
 

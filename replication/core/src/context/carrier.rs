@@ -1,30 +1,78 @@
 //! Bytes in the entries of a context whose number is 0. Every release reads past such entries.
+//!
+//! Such an entry is a *carrier*. Its region name says which note it belongs to, and so is the version of that note's format.
+//! Its incarnation holds the next 16 bytes of the note. Zeros fill the last carrier.
 
-use bytes::Bytes;
+use crate::codec::{DecodeError, Put, Reader, SliceReader};
+use crate::id::{Incarnation, Origin, RegionName, Seq, ShardId};
 
-use crate::id::{Incarnation, Origin, RegionName, ShardId};
+/// Bytes of a note in one carrier.
+pub(super) const BYTES: usize = 16;
 
-/// Returns origins of the region `name` whose incarnations hold the bytes. Zeros fill the last one.
-pub(super) fn pack(name: &str, mut bytes: Vec<u8>) -> Vec<Origin> {
-    if bytes.is_empty() {
-        return Vec::new();
-    }
-    let region = RegionName::new(name).expect("a digit is a valid name");
-    bytes.resize(bytes.len().next_multiple_of(16), 0);
-    let carrier = |part: &[u8; 16]| Origin {
-        region: region.clone(),
-        incarnation: Incarnation(u128::from_le_bytes(*part)),
-        shard: ShardId(0),
-    };
-    bytes.as_chunks().0.iter().map(carrier).collect()
+/// Encoded notes of a context. An absent note has no bytes.
+#[derive(Default)]
+pub(super) struct Carried {
+    pub(super) scope: Vec<u8>,
+    pub(super) given: Vec<u8>,
+    pub(super) stamps: Vec<u8>,
+    pub(super) terms: Vec<u8>,
 }
 
-/// Reads what [`pack`] made, from at most `most` origins.
-pub(super) fn unpack<'a>(
-    name: &str,
-    origins: impl Iterator<Item = &'a Origin>,
-    most: usize,
-) -> Bytes {
-    let carriers = origins.filter(|one| one.region.as_str() == name).take(most);
-    Vec::from_iter(carriers.map(|one| one.incarnation.0.to_le_bytes())).into_flattened().into()
+impl Carried {
+    /// Appends the number of entries, the entries of a cut, and then the carriers.
+    pub(super) fn encode_after(mut self, cut: &[(Origin, Seq)], out: &mut Vec<u8>) {
+        let notes = self.by_name();
+        let carriers: usize = notes.iter().map(|(_, note)| note.len().div_ceil(BYTES)).sum();
+        out.put_varint((cut.len() + carriers) as u64);
+        for (origin, seq) in cut {
+            origin.encode(out);
+            out.put_varint(seq.0);
+        }
+        for (name, note) in notes {
+            for part in note.chunks(BYTES) {
+                let mut incarnation = [0; BYTES];
+                incarnation[..part.len()].copy_from_slice(part);
+                out.put_slice_with_len(name);
+                out.put(&incarnation);
+                out.put_u16(0);
+                out.put_varint(0);
+            }
+        }
+    }
+
+    /// Reads what [`encode_after`](Self::encode_after) wrote. Skips the notes of later releases.
+    pub(super) fn decode(reader: &mut Reader) -> Result<(Vec<(Origin, Seq)>, Self), DecodeError> {
+        let count = reader.count("context", Origin::ENCODED_MIN + 1)?;
+        let mut cut = Vec::with_capacity(count);
+        let mut carried = Self::default();
+        for _ in 0..count {
+            let name = reader.slice("region name")?;
+            let incarnation = reader.array("incarnation")?;
+            let shard = ShardId(reader.u16("shard")?);
+            let seq = Seq(reader.varint("context seq")?);
+            // As in bundles, half of the range stays unused, so that the next number always exists.
+            if seq.0 > u64::MAX / 2 {
+                return Err(DecodeError::Invalid { what: "context seq", value: seq.0 });
+            }
+            match carried.by_name().into_iter().find(|(known, _)| *known == &name[..]) {
+                Some((_, note)) if seq == Seq(0) => note.put(&incarnation),
+                _ => {
+                    let region = RegionName::of_bytes(&name)?;
+                    let incarnation = Incarnation(u128::from_le_bytes(incarnation));
+                    cut.push((Origin { region, incarnation, shard }, seq));
+                }
+            }
+        }
+        Ok((cut, carried))
+    }
+
+    fn by_name(&mut self) -> [(&'static [u8], &mut Vec<u8>); 4] {
+        let Self { scope, given, stamps, terms } = self;
+        [(b"1", scope), (b"2", given), (b"3", stamps), (b"4", terms)]
+    }
+}
+
+/// Returns a reader of the bytes in the first `most` carriers of a note.
+pub(super) fn first(note: &[u8], most: usize) -> SliceReader<'_> {
+    SliceReader::new(&note[..note.len().min(most * BYTES)])
 }

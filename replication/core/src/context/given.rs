@@ -6,12 +6,9 @@
 //! Like a [`Scope`](super::Scope), the note is encoded as entries whose number is 0. Earlier releases drop it, and then
 //! wait for the whole cut.
 
-use super::{Context, carrier};
+use super::Context;
 use crate::codec::{Put, Reader};
-use crate::id::{Dot, Origin, Seq};
-
-/// Region name of the entries, and so the version of their format.
-const CARRIER: &str = "2";
+use crate::id::{Dot, Seq};
 
 /// Events that a reader depends on. They can lie beyond its cut: a deletion that has hidden events from the reader does.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,9 +61,9 @@ impl Context {
         }
     }
 
-    /// Returns the origins whose incarnations hold the note: the given events beyond the cut, and then for each origin
-    /// of the cut the numbers of its last events that were not given.
-    pub(super) fn carriers_of_given(&self) -> Vec<Origin> {
+    /// Returns the note as bytes: the given events beyond the cut, and then for each origin of the cut the numbers of
+    /// its last events that were not given.
+    pub(super) fn encode_given(&self) -> Vec<u8> {
         let Some(given) = self.noted_given() else { return Vec::new() };
         let mut bytes = Vec::new();
         given.now.beyond(self).encode(&mut bytes);
@@ -75,15 +72,12 @@ impl Context {
                 bytes.put_varint(passed.0.saturating_sub(part.seq(origin).0));
             }
         }
-        carrier::pack(CARRIER, bytes)
+        bytes
     }
 
-    /// Reads what [`carriers_of_given`](Self::carriers_of_given) made: the given events before the last batch, and now.
-    pub(super) fn given_in<'a>(
-        &self,
-        origins: impl Iterator<Item = &'a Origin>,
-    ) -> Option<(Context, Context)> {
-        let mut reader = Reader::new(carrier::unpack(CARRIER, origins, usize::MAX));
+    /// Reads what [`encode_given`](Self::encode_given) made: the given events before the last batch, and now.
+    pub(super) fn decode_given(&self, note: Vec<u8>) -> Option<(Context, Context)> {
+        let mut reader = Reader::new(note.into());
         let beyond = Self::decode(&mut reader).ok()?;
         let mut parts = [beyond.seqs.clone(), beyond.seqs];
         for (origin, passed) in self.iter() {

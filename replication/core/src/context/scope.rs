@@ -7,11 +7,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::carrier;
-use crate::codec::{Put, Reader};
-use crate::id::{Origin, ShardId};
+use crate::codec::Put;
+use crate::id::ShardId;
 
-/// Region name of the entries, and so the version of their format.
-const CARRIER: &str = "1";
 /// Number of entries that hold the largest filter and query.
 const CARRIERS_MAX: usize = 520;
 /// Most permissions that a scope records. Further ones count as missing.
@@ -208,19 +206,19 @@ impl Scope {
         self.admits(PREFIX, |prefix| starts_with(name, prefix))
     }
 
-    /// Returns the origins whose incarnations hold the conditions.
-    pub(super) fn carriers(&self) -> Vec<Origin> {
+    /// Returns the conditions as bytes.
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         for (tag, value) in self.conditions() {
             bytes.put_byte(*tag);
             bytes.put_varint(*value);
         }
-        carrier::pack(CARRIER, bytes)
+        bytes
     }
 
-    /// Reads what [`carriers`](Self::carriers) made.
-    pub(super) fn carried_by<'a>(origins: impl Iterator<Item = &'a Origin>) -> Self {
-        let mut reader = Reader::new(carrier::unpack(CARRIER, origins, CARRIERS_MAX));
+    /// Reads what [`encode`](Self::encode) made.
+    pub(super) fn decode(note: &[u8]) -> Self {
+        let mut reader = carrier::first(note, CARRIERS_MAX);
         let mut scope = Self::default();
         while let Ok(tag @ 1..) = reader.byte("scope")
             && let Ok(value) = reader.varint("scope")

@@ -4,15 +4,12 @@
 //! stamp of the region that made it (docs/adr/0047-given-events.md). A cursor that has the new events may meet the old ones,
 //! whose stamps are earlier, so it also notes the first stamps of recent terms. Earlier releases read past both notes.
 
-use super::{Context, carrier};
-use crate::codec::{Put, Reader};
+use super::Context;
+use super::carrier::{self, Carried};
+use crate::codec::Put;
 use crate::id::{Origin, Seq};
 use crate::stamp::Stamp;
 
-/// Region name of the entries, and so the version of their format.
-const CARRIER: &str = "3";
-/// The same for the starts of terms.
-const CARRIER_OF_TERMS: &str = "4";
 /// Largest number of entries that are read. Each stamp costs a search of the index.
 const CARRIERS_MAX: usize = 1024;
 
@@ -38,15 +35,29 @@ pub struct TermStart {
     pub stamp: Stamp,
 }
 
+impl LastStamp {
+    fn starts_up_to(&self, seq: Seq) -> impl Iterator<Item = TermStart> {
+        self.term_starts.iter().copied().filter(move |start| start.seq <= seq)
+    }
+
+    /// Returns a copy that speaks for the events up to `seq`.
+    fn up_to(&self, seq: Seq) -> Self {
+        let term_starts = self.starts_up_to(seq).collect();
+        Self { origin: self.origin.clone(), seq, stamp: self.stamp, term_starts }
+    }
+}
+
 impl Context {
     /// Returns the noted stamps. Each speaks only for events that the reader has passed, or depends on.
     pub fn last_stamps(&self) -> impl Iterator<Item = LastStamp> {
-        self.noted_stamps().iter().filter_map(|last| {
-            let reached = self.seq(&last.origin).max(self.given_or_cut().seq(&last.origin));
-            let seq = last.seq.min(reached);
-            let mut last = LastStamp { seq, ..last.clone() };
-            last.term_starts.retain(|start| start.seq <= seq);
-            (seq > Seq(0)).then_some(last)
+        self.stamps_within(self.given_or_cut()).map(|(last, seq)| last.up_to(seq))
+    }
+
+    /// Returns the stamps that speak for events in the cut or in `given`, each with the last of these events.
+    fn stamps_within(&self, given: &Context) -> impl Iterator<Item = (&LastStamp, Seq)> {
+        self.noted_stamps().iter().filter_map(move |last| {
+            let seq = last.seq.min(self.seq(&last.origin).max(given.seq(&last.origin)));
+            (seq > Seq(0)).then_some((last, seq))
         })
     }
 
@@ -79,31 +90,38 @@ impl Context {
         }
     }
 
-    /// Returns the origins whose incarnations hold the note. Each stamp names its origin by a place from 1 on,
-    /// and each start of a term names its stamp in the same way.
-    pub(super) fn carriers_of_stamps(&self) -> Vec<Origin> {
-        let mut bytes = Vec::new();
-        let mut of_terms = Vec::new();
-        for (nth, last) in self.last_stamps().enumerate() {
-            let place = self.named_origins().take_while(|origin| **origin != last.origin).count();
-            put_entry(&mut bytes, place, last.seq, last.stamp);
-            for start in last.term_starts {
-                put_entry(&mut of_terms, nth, start.seq, start.stamp);
+    /// Adds the stamps of another context. Copies only those that say something new.
+    pub(super) fn merge_stamps(&mut self, other: &Context) {
+        for (last, seq) in other.stamps_within(other.given_or_cut()) {
+            let covers = |known: &LastStamp| known.seq >= seq && known.origin == last.origin;
+            if !self.noted_stamps().iter().any(covers) {
+                self.add_stamps([last.up_to(seq)]);
             }
         }
-        let mut carriers = carrier::pack(CARRIER, bytes);
-        carriers.extend(carrier::pack(CARRIER_OF_TERMS, of_terms));
-        carriers
     }
 
-    /// Notes what [`carriers_of_stamps`](Self::carriers_of_stamps) made.
-    pub(super) fn read_stamps<'a>(&mut self, origins: impl Iterator<Item = &'a Origin> + Clone) {
-        let stamps = entries(CARRIER, origins.clone()).map_while(|(place, seq, stamp)| {
+    /// Returns the notes for the events in the cut or in `given`. Each stamp names its origin by a place from 1 on,
+    /// and each start of a term names its stamp in the same way.
+    pub(super) fn encode_stamps(&self, given: &Context) -> Carried {
+        let mut notes = Carried::default();
+        for (nth, (last, seq)) in self.stamps_within(given).enumerate() {
+            let place = self.named_origins().take_while(|origin| **origin != last.origin).count();
+            put_entry(&mut notes.stamps, place, seq, last.stamp);
+            for start in last.starts_up_to(seq) {
+                put_entry(&mut notes.terms, nth, start.seq, start.stamp);
+            }
+        }
+        notes
+    }
+
+    /// Notes what [`encode_stamps`](Self::encode_stamps) made.
+    pub(super) fn read_stamps(&mut self, stamps: &[u8], terms: &[u8]) {
+        let stamps = entries(stamps).map_while(|(place, seq, stamp)| {
             let origin = self.named_origins().nth(place)?.clone();
             Some(LastStamp { origin, seq, stamp, term_starts: Vec::new() })
         });
         let mut stamps = Vec::from_iter(stamps);
-        for (nth, seq, stamp) in entries(CARRIER_OF_TERMS, origins) {
+        for (nth, seq, stamp) in entries(terms) {
             if let Some(last) = stamps.get_mut(nth) {
                 last.term_starts.push(TermStart { seq, stamp });
             }
@@ -119,21 +137,19 @@ impl Context {
 
 fn put_entry(out: &mut Vec<u8>, place: usize, seq: Seq, stamp: Stamp) {
     // Every append writes entries, and they nearly always fit into one carrier.
-    out.reserve(16);
+    out.reserve(carrier::BYTES);
     out.put_varint(place as u64 + 1);
     out.put_varint(seq.0);
     out.put_u64(stamp.0);
 }
 
-/// Reads what [`put_entry`] wrote into the carriers of this name.
-fn entries<'a>(
-    name: &str,
-    origins: impl Iterator<Item = &'a Origin>,
-) -> impl Iterator<Item = (usize, Seq, Stamp)> {
-    let mut reader = Reader::new(carrier::unpack(name, origins, CARRIERS_MAX));
+/// Reads what [`put_entry`] wrote.
+fn entries(note: &[u8]) -> impl Iterator<Item = (usize, Seq, Stamp)> {
+    let mut reader = carrier::first(note, CARRIERS_MAX);
     std::iter::from_fn(move || {
         let place = reader.varint("place of a stamp").ok()?.checked_sub(1)?;
         let seq = Seq(reader.varint("number of a stamp").ok()?);
-        Some((usize::try_from(place).ok()?, seq, Stamp(reader.u64("stamp").ok()?)))
+        let stamp = Stamp(u64::from_le_bytes(reader.array("stamp").ok()?));
+        Some((usize::try_from(place).ok()?, seq, stamp))
     })
 }
