@@ -49,7 +49,7 @@ pub trait Declare: Sized {
 
     /// Returns the stream that holds a category's declarations.
     fn stream_of(category: &str) -> String {
-        format!("{}-{category}", Self::CATEGORY)
+        [Self::CATEGORY, "-", category].concat()
     }
 
     /// Reads the declaration in an event of such a stream.

@@ -587,6 +587,9 @@ fn has_home(shard: &Shard, append: &Append) -> bool {
 }
 
 fn check_regions(shard: &Shard, regions: u32) -> Result<(), Invalid> {
+    if regions <= 1 {
+        return Ok(());
+    }
     shard.state().region(|region| {
         let own = region.origin().map(|own| &own.region);
         let members = region.members().len() as u64;

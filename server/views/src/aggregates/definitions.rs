@@ -43,7 +43,7 @@ impl<V: View> Aggregates<V> {
     /// # Errors
     /// [`StoreError`] if the log cannot be read.
     pub async fn newest(&self, category: &str) -> Result<Option<Arc<Definition>>, StoreError> {
-        Ok(self.declared(category).await?.catalog.of(category).cloned())
+        Ok(self.declared(category).await?.and_then(|read| read.catalog.of(category).cloned()))
     }
 
     /// Returns the last declarations with [`REBUILD`]. Aggregates that were read without them may have changed in any way.
@@ -51,19 +51,19 @@ impl<V: View> Aggregates<V> {
     /// # Errors
     /// [`StoreError`] if the log cannot be read.
     pub async fn rebuilds(&self, category: &str) -> Result<Context, StoreError> {
-        Ok(self.declared(category).await?.rebuilds)
+        Ok(self.declared(category).await?.map(|read| read.rebuilds).unwrap_or_default())
     }
 
-    async fn declared(&self, category: &str) -> Result<Read, StoreError> {
+    async fn declared(&self, category: &str) -> Result<Option<Read>, StoreError> {
         let stream = Definition::stream_of(category);
         let events = self.view.region(|region| revisions(region, &stream));
         if events == 0 {
-            return Ok(Read::default());
+            return Ok(None);
         }
         let key = (self.view.region(|region| region.origin().cloned()), stream);
         let mut read = self.definitions.0.lock().get(&key).cloned().unwrap_or_default();
         if read.events >= events {
-            return Ok(read);
+            return Ok(Some(read));
         }
         let (store, stream) = (self.view.store().clone(), key.1.clone());
         let read = blocking(move || {
@@ -85,6 +85,6 @@ impl<V: View> Aggregates<V> {
             kept.pop_first();
         }
         kept.insert(key, read.clone());
-        Ok(read)
+        Ok(Some(read))
     }
 }
