@@ -640,7 +640,8 @@ impl Sending {
         // it then also opens a new connection, because the node may be unreachable.
         let within = limit + limit / 8;
         if let Some(operations) = &self.operations {
-            return aggregates::operate_at(node, operations, &self.message, within).await;
+            return aggregates::operate_at(&self.client, node, operations, &self.message, within)
+                .await;
         }
         let by_grpc = |channel| async move {
             let mut request = Request::new(self.message.clone());

@@ -68,6 +68,11 @@ impl Call for v1::SettleRequest {
     type Answer = v1::SettleResponse;
 }
 
+impl Call for v1::OperateRequest {
+    const KIND: u8 = 4;
+    type Answer = v1::AppendResponse;
+}
+
 /// Facts about a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {

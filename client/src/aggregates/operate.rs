@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anabranch_core::aggregate::EVENT_TYPE;
 use anabranch_core::event::category;
+use anabranch_core::format::Feature;
 use anabranch_core::refusal::Withheld;
 use anabranch_core::{EventId, Refusal};
 use anabranch_proto::convert::{TRACEPARENT, required};
@@ -264,12 +265,13 @@ impl IntoFuture for Operate {
 
 /// Sends operations to a node, with the id, the producer and the options of an append.
 pub(crate) async fn operate_at(
+    client: &Client,
     node: &Node,
     operations: &v1::PrepareRequest,
     append: &v1::AppendRequest,
     within: Duration,
 ) -> Result<v1::AppendResponse, Status> {
-    let mut request = Request::new(v1::OperateRequest {
+    let message = &v1::OperateRequest {
         operations: Some(operations.clone()),
         id: append.events[0].id.clone(),
         regions: append.regions,
@@ -279,14 +281,25 @@ pub(crate) async fn operate_at(
         first_sent_ms_ago: append.first_sent_ms_ago,
         done: append.done.clone(),
         expectations: append.expectations.clone(),
-    });
-    request.set_timeout(within);
-    if !append.traceparent.is_empty()
-        && let Ok(traceparent) = append.traceparent.parse()
-    {
-        request.metadata_mut().insert(TRACEPARENT, traceparent);
-    }
-    Ok(service(node.channel()).operate(request).await?.into_inner())
+    };
+    let by_grpc = |channel| async move {
+        let mut request = Request::new(message.clone());
+        request.set_timeout(within);
+        if !append.traceparent.is_empty()
+            && let Ok(traceparent) = append.traceparent.parse()
+        {
+            request.metadata_mut().insert(TRACEPARENT, traceparent);
+        }
+        service(channel).operate(request).await
+    };
+    // A lane has no headers, so it cannot carry the trace.
+    let response =
+        if append.traceparent.is_empty() && client.support().allows(Feature::OPERATIONS_ON_LANES) {
+            node.call(client.dialer(), message, Some(within), by_grpc).await
+        } else {
+            by_grpc(node.channel()).await
+        };
+    Ok(response?.into_inner())
 }
 
 fn refusal(error: ReadError) -> AppendError {

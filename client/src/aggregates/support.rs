@@ -1,7 +1,6 @@
-//! Knowledge of whether the nodes recognise the retry of `Operate`. Those before 0.4.0 ignore its producer, and would
-//! write again.
+//! Knowledge of how the nodes serve `Operate`. Those before 0.4.0 ignore its producer, and would write a retry again.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use anabranch_core::format::{Feature, Format};
@@ -17,21 +16,27 @@ const ASK_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Support {
-    is_known: AtomicBool,
+    /// Newest format that a node has named.
+    format: AtomicU8,
     asked: Mutex<Option<Instant>>,
 }
 
 impl Support {
+    /// Returns true if all nodes are known to recognise retries.
     pub(super) fn is_known(&self) -> bool {
-        self.is_known.load(Ordering::Relaxed)
+        self.allows(Feature::AGGREGATES)
+    }
+
+    pub(super) fn allows(&self, feature: Feature) -> bool {
+        Format(self.format.load(Ordering::Relaxed)).allows(feature)
     }
 
     /// Asks a node, and returns true if all nodes recognise retries. A failure only means that nothing is learned.
     pub(super) async fn ask(&self, client: &Client) -> bool {
         let format = client.status().await.map_or(0, |status| status.format);
-        let knows = Format(format.try_into().unwrap_or(u8::MAX)).allows(Feature::AGGREGATES);
-        self.is_known.fetch_or(knows, Ordering::Relaxed);
-        knows
+        let format = Format(format.try_into().unwrap_or(u8::MAX));
+        self.format.fetch_max(format.0, Ordering::Relaxed);
+        format.allows(Feature::AGGREGATES)
     }
 
     /// Does the same for a moment, unless a node was asked a short time ago.

@@ -101,6 +101,8 @@ impl Feature {
     pub const STRICT_DEFINITIONS: Self = Self::new(5, "refusing bad events");
     /// Cancellations of timers that may no longer wait.
     pub const ANY_TIMERS: Self = Self::new(5, "cancelling timers only if they wait");
+    /// Operations on a lane. An earlier node would end the lane at each of them.
+    pub const OPERATIONS_ON_LANES: Self = Self::new(5, "an operation on the binary transport");
     /// The permission to read which subjects are forgotten.
     pub const FORGOTTEN_READERS: Self = Self::new(5, "the permission `read $forgotten`");
 

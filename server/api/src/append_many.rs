@@ -1,7 +1,6 @@
 //! AppendMany and OperateMany: many appends in one call, so that none pays for a call of its own.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anabranch_base::admission::Method;
 use anabranch_engine::gateway::{Call, Counted, Pass, wire};
@@ -11,7 +10,7 @@ use anabranch_proto::v1::append_many_response::Outcome;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, unfold};
 use futures_util::{FutureExt, StreamExt};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use super::Api;
 use super::malformed::in_words_of_ours;
@@ -56,12 +55,8 @@ impl Numbered for v1::OperateManyRequest {
         self.operate.as_mut()
     }
     async fn append(self, api: &Api, pass: Arc<Pass>) -> Result<v1::AppendResponse, Status> {
-        let mut request = Request::new(required("operate", self.operate)?);
-        request.extensions_mut().insert(pass);
-        if self.within_ms > 0 {
-            request.set_timeout(Duration::from_millis(self.within_ms.into()));
-        }
-        api.handle_operate(request).await.map(Response::into_inner)
+        let within = wire::duration(self.within_ms.into());
+        api.operate_as(pass, within, required("operate", self.operate)?).await
     }
 }
 

@@ -14,7 +14,7 @@ use anabranch_proto::lane::{
     self, ANSWER, CANCEL, Call as _, FAILED, Head, NOT_TAKEN, PING, USED_FOR, Wire,
 };
 use anabranch_proto::v1::append_many_response::Failed;
-use anabranch_proto::v1::{AppendRequest, FetchRequest, SettleRequest};
+use anabranch_proto::v1::{AppendRequest, FetchRequest, OperateRequest, SettleRequest};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -115,6 +115,13 @@ impl<'a> Lane<'a> {
             AppendRequest::KIND if is_taken => {
                 let append = move |request| api.append(call, None, request).err_into();
                 answer::<AppendRequest, _>(api, Method::APPEND, head, message, append).boxed()
+            }
+            OperateRequest::KIND if is_taken => {
+                let operate = move |request| async move {
+                    let _held = call.pass.account.take(CALL_BYTES)?;
+                    api.operate_as(call.pass, call.within, request).await
+                };
+                answer::<OperateRequest, _>(api, Method::OPERATE, head, message, operate).boxed()
             }
             FetchRequest::KIND if is_taken => {
                 let (cancel, cancelled) = oneshot::channel();

@@ -27,6 +27,11 @@ pub(super) async fn check(gateway: &Gateway, path: &str, has_fallback: bool) -> 
     if has_fallback {
         gateway.check_not_sealed().map_err(refusal_status)?;
     }
+    check_history(gateway).await
+}
+
+/// Checks that the node has its region's history.
+pub(super) async fn check_history(gateway: &Gateway) -> Result<(), Status> {
     let node = gateway.identity().node().0;
     for shard in gateway.shards().iter() {
         // A new voter holds its entries a moment before it has applied them.

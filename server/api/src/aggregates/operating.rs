@@ -12,7 +12,7 @@ use anabranch_core::format::Feature;
 use anabranch_core::json::{Json, Unfit, vet};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, EventId, ProducerId, RegionName, rights};
-use anabranch_engine::gateway::seen_in;
+use anabranch_engine::gateway::{Pass, seen_in};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{Problem, invalid, refusal_status};
 use anabranch_proto::v1;
@@ -41,6 +41,23 @@ pub(super) struct Prepared {
 }
 
 impl Api {
+    /// Serves operations that share their connection's log-in, and have no gRPC call of their own.
+    pub(crate) async fn operate_as(
+        &self,
+        pass: Arc<Pass>,
+        within: Option<Duration>,
+        message: v1::OperateRequest,
+    ) -> Result<v1::AppendResponse, Status> {
+        // The event is made from this node's definitions.
+        crate::withheld::check_history(&self.gateway).await?;
+        let mut request = Request::new(message);
+        request.extensions_mut().insert(pass);
+        if let Some(within) = within {
+            request.set_timeout(within);
+        }
+        self.handle_operate(request).await.map(Response::into_inner)
+    }
+
     pub(crate) async fn handle_operate(
         &self,
         request: Request<v1::OperateRequest>,

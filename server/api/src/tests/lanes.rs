@@ -184,22 +184,45 @@ async fn appends_that_share_a_call_of_grpc_get_their_own_answers() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn operations_that_share_a_call_of_grpc_count_once_each() {
-    let (cluster, _) = Lane::start(Settings::default(), &["eu"]).await;
+/// Defines posts, and returns the client that did so.
+async fn define_posts(cluster: &Cluster) -> AggregatesClient<tonic::transport::Channel> {
     let mut aggregates = AggregatesClient::new(cluster.channel(0).await);
     let definition = r#"{"category": "post", "version": 1, "fields": {"likes": "pn-counter"}}"#;
     let definition = v1::DefineRequest { definition: definition.into(), ..Default::default() };
     aggregates.define(definition).await.unwrap();
+    aggregates
+}
+
+fn increment(id: u8, field: &str) -> v1::OperateRequest {
+    let operations = vec![format!(r#"{{"field": "{field}", "do": "increment", "by": 1}}"#)];
+    let stream = "post-1".to_owned();
+    let operations = Some(v1::PrepareRequest { stream, operations, ..Default::default() });
+    v1::OperateRequest { operations, id: vec![id; 16].into(), ..Default::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operations_on_a_lane_count_once_each() {
+    let (cluster, mut lane) = Lane::start(Settings::default(), &["eu"]).await;
+    let mut aggregates = define_posts(&cluster).await;
+    for (id, is_repeated) in [(1, false), (2, false), (1, true)] {
+        assert_eq!(lane.call(increment(id, "likes")).await.repeated, is_repeated);
+    }
+    lane.send(1, 0, &increment(3, "unknown"));
+    assert_eq!(lane.expect::<Failed>(1, FAILED).await.code, Code::InvalidArgument as i32);
+    let read = v1::GetAggregateRequest { stream: "post-1".into(), ..Default::default() };
+    assert_eq!(aggregates.get(read).await.unwrap().into_inner().value, r#"{"likes":2}"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operations_that_share_a_call_of_grpc_count_once_each() {
+    let (cluster, _) = Lane::start(Settings::default(), &["eu"]).await;
+    let mut aggregates = define_posts(&cluster).await;
     // The third repeats the first.
     let asked = [(1, 1, "likes"), (2, 2, "likes"), (3, 1, "likes"), (4, 4, "unknown")];
-    let asked = asked.map(|(number, id, field)| {
-        let operations = vec![format!(r#"{{"field": "{field}", "do": "increment", "by": 1}}"#)];
-        let stream = "post-1".to_owned();
-        let operations = Some(v1::PrepareRequest { stream, operations, ..Default::default() });
-        let operate =
-            v1::OperateRequest { operations, id: vec![id; 16].into(), ..Default::default() };
-        v1::OperateManyRequest { number, within_ms: 30_000, operate: Some(operate) }
+    let asked = asked.map(|(number, id, field)| v1::OperateManyRequest {
+        number,
+        within_ms: 30_000,
+        operate: Some(increment(id, field)),
     });
     let answers = aggregates.operate_many(stream::iter(asked)).await.unwrap();
     let answers: Vec<_> = answers.into_inner().try_collect().await.unwrap();
