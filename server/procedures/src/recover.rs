@@ -61,10 +61,16 @@ pub async fn run(
     let there = sealed.status().await?;
     let region = there.region.clone();
     let here = member.status().await?;
+    // Compared with itself, it would seem to have lost nothing.
+    ensure!(
+        (&here.region, &here.incarnation) != (&region, &there.incarnation),
+        "both addresses belong to {region}; name a region that remains with --endpoint"
+    );
     ensure!(
         find(&here, &region)
             .is_some_and(|known| known.part == "sealed" || known.incarnation != there.incarnation),
-        "{region} is not removed, so none of its events are lost"
+        "{} knows of no removal of {region}; remove it first, or ask the region that has removed it",
+        here.region
     );
     let there = await_whole_log(sealed, &region).await?;
     // A region that lacks purged events cannot import its removal, and becomes a guest instead.

@@ -192,6 +192,8 @@ async fn a_lost_region_is_sealed_its_losses_are_named_and_its_disks_bring_them_b
     eventually("eu learns its fate", || {
         text(&run(["status", "-e", &eu.endpoint]).stdout).contains("eu: removed")
     });
+    let from_eu = format!("regions recover-events --from {}", eu.endpoint);
+    refused(&eu, &from_eu, "both addresses belong to eu");
     follow("recover", &us, &format!("OLD={}", eu.endpoint));
     assert!(
         at(&us, &format!("regions recover --from {}", eu.endpoint)).contains("is there already")
