@@ -136,6 +136,10 @@ fn one_node_keeps_its_events_in_a_folder_and_says_what_is_in_its_way() {
     assert_eq!(dev.stop(), Some(0));
 
     refused(&["dev", "--port", "20700", "--data", data], "the same --regions, --shards and --port");
+    // The manual lets users add this key.
+    let file = dir.path().join("eu-1.toml");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, format!("learner = false\n{text}")).unwrap();
     let dev = Dev::start(&args);
     run_block("$ anabranch read --stream order-1\n…tea…", &dev.exports);
 }
