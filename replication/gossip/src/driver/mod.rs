@@ -3,6 +3,7 @@
 
 mod answer;
 pub mod ask;
+mod congestion;
 mod link;
 pub mod links;
 mod pull;

@@ -5,7 +5,6 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use quinn::congestion::BbrConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{
@@ -18,6 +17,7 @@ use rand::{RngCore, SeedableRng};
 use socket2::SockRef;
 
 use super::StartError;
+use super::congestion::{FlooredBbr, UNACKNOWLEDGED_PACKETS};
 use crate::config::{GossipConfig, Tuning};
 use crate::session::server::BLOCKS_UNDER_WAY;
 use crate::tls::TlsIdentity;
@@ -31,9 +31,6 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Receive window of a puller's connection. The session's own stream and every block may each fill a
 /// window while the importer takes nothing. One more window is left for answers, so they do not wait.
 const PULLER_WINDOW_BYTES: u32 = (2 + BLOCKS_UNDER_WAY as u32) * STREAM_WINDOW_BYTES;
-/// Packets that the other side may leave unacknowledged, for up to 25 ms. An acknowledgement has a quarter of the bytes of a
-/// packet with one event.
-const UNACKNOWLEDGED_PACKETS: u32 = 9;
 /// Buffer for waiting datagrams, in each direction. They are questions for the time, of a few bytes
 /// each. If the buffer is full, the oldest are dropped.
 const DATAGRAM_BYTES: usize = 4 * 1024;
@@ -171,15 +168,14 @@ pub(super) fn client_config(tls: &TlsIdentity) -> Result<ClientConfig, StartErro
     Ok(client)
 }
 
-/// Returns the settings for both sides. Uses BBR, because between regions a lost packet rarely means a
-/// full queue.
+/// Returns the settings for both sides.
 fn transport(window_bytes: u32) -> TransportConfig {
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS));
     let mut transport = TransportConfig::default();
     transport
         .ack_frequency_config(Some(acks))
-        .congestion_controller_factory(Arc::new(BbrConfig::default()))
+        .congestion_controller_factory(Arc::new(FlooredBbr))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
@@ -226,5 +222,33 @@ mod tests {
         assert!(key.verify(b"date", &signature).is_err());
         assert!(Blake3Key([2; 32]).verify(b"data", &signature).is_err());
         assert!(key.verify(b"data", &signature[1..]).is_err());
+    }
+
+    #[tokio::test]
+    async fn after_small_messages_the_window_holds_the_packets_of_one_acknowledgement() {
+        let region = "eu".parse().unwrap();
+        let tls = crate::DevCa::generate().unwrap().identity(&region, &[]).unwrap();
+        let server = server_config(&tls, Arc::new(|| 0), &Tuning::DEFAULT).unwrap();
+        let endpoint = quinn::Endpoint::server(server, "127.0.0.1:0".parse().unwrap()).unwrap();
+        let (address, name) = (endpoint.local_addr().unwrap(), crate::region_server_name(&region));
+        let connecting = endpoint.connect_with(client_config(&tls).unwrap(), address, &name);
+        let accepting = async { endpoint.accept().await.unwrap().await };
+        let (near, far) = tokio::try_join!(connecting.unwrap().into_future(), accepting).unwrap();
+        let (mut sent, _) = near.open_bi().await.unwrap();
+        sent.write_all(&[0]).await.unwrap();
+        let (_, mut received) = far.accept_bi().await.unwrap();
+        let mut buffer = [0; 20_000];
+        for _ in 0..150 {
+            sent.write_all(&buffer[..100]).await.unwrap();
+            received.read_exact(&mut buffer[..100]).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        sent.write_all(&buffer.repeat(100)).await.unwrap();
+        for _ in 0..100 {
+            received.read_exact(&mut buffer).await.unwrap();
+            let path = near.stats().path;
+            let packets = path.cwnd / u64::from(path.current_mtu);
+            assert!(packets > UNACKNOWLEDGED_PACKETS.into(), "the window has {packets} packets");
+        }
     }
 }
