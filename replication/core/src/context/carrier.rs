@@ -40,7 +40,7 @@ impl Carried {
         }
     }
 
-    /// Reads what [`encode_after`](Self::encode_after) wrote. Skips the notes of later releases.
+    /// Reads what [`encode_after`](Self::encode_after) wrote. Carriers of unknown notes stay among the entries.
     pub(super) fn decode(reader: &mut Reader) -> Result<(Vec<(Origin, Seq)>, Self), DecodeError> {
         let count = reader.count("context", Origin::ENCODED_MIN + 1)?;
         let mut cut = Vec::with_capacity(count);
