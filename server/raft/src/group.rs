@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use anabranch_core::opaque::Opaque;
 use anabranch_base::env::Net;
 use anabranch_base::keys::{KeyError, Keys};
 use anabranch_core::format::TooNew;
@@ -60,7 +61,7 @@ const REPLIES_WAITING: usize = 16;
 /// One shard's Raft group on this node. Clones are cheap.
 #[derive(Clone)]
 pub struct RaftGroup {
-    inner: Arc<Inner>,
+    inner: Opaque<Inner>,
 }
 
 struct Inner {
@@ -243,7 +244,7 @@ impl RaftGroup {
             offers,
             purge_due,
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self { inner: Opaque::new(inner) })
     }
 
     /// Stops the shard if the leader's log has a format that this node does not read.

@@ -20,6 +20,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use anabranch_core::opaque::Opaque;
 use anabranch_core::errors::causes;
 use anabranch_core::{RegionName, ShardId};
 use bytes::Bytes;
@@ -236,7 +237,7 @@ impl Shared {
 /// [`shutdown`](Self::shutdown).
 #[derive(Clone)]
 pub struct Gossip {
-    shared: Arc<Shared>,
+    shared: Opaque<Shared>,
     tasks: Arc<Mutex<JoinSet<()>>>,
 }
 
@@ -276,7 +277,7 @@ impl Gossip {
         for id in shared.shards.keys() {
             tasks.spawn(pull::run(shared.clone(), *id));
         }
-        Ok(Self { shared, tasks: Arc::new(Mutex::new(tasks)) })
+        Ok(Self { shared: shared.into(), tasks: Arc::new(Mutex::new(tasks)) })
     }
 
     /// Pulls into `sink` from now on, or stops pulling if it is `None`. A new sink starts all sessions

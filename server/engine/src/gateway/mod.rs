@@ -84,6 +84,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use anabranch_core::opaque::{Opaque, WeakOpaque};
 use anabranch_base::admission::{Admission, Caller};
 use anabranch_base::env::{Clock, Connection, Kept, Listener, Net, Secured, Seeds, connections};
 use anabranch_base::traces::Traces;
@@ -126,7 +127,7 @@ pub struct Parts {
 /// The gateway of a node. Clones share everything.
 #[derive(Clone)]
 pub struct Gateway {
-    inner: Arc<Inner>,
+    inner: Opaque<Inner>,
 }
 
 struct Inner {
@@ -199,7 +200,7 @@ impl Gateway {
             settings,
             traces,
         };
-        Self { inner: Arc::new(inner) }
+        Self { inner: Opaque::new(inner) }
     }
 
     /// Names of this node and its region.
@@ -321,7 +322,7 @@ impl Gateway {
 
     /// Returns a handle that does not keep the gateway.
     pub fn downgrade(&self) -> WeakGateway {
-        WeakGateway(Arc::downgrade(&self.inner))
+        WeakGateway(Opaque::downgrade(&self.inner))
     }
 
     fn why_out_of_service(&self) -> Refusal {
@@ -337,7 +338,7 @@ impl Gateway {
 
 /// A handle of a gateway that does not keep it.
 #[derive(Clone)]
-pub struct WeakGateway(Weak<Inner>);
+pub struct WeakGateway(WeakOpaque<Inner>);
 
 impl WeakGateway {
     /// Returns the gateway, as long as it is there.

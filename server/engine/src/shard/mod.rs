@@ -82,6 +82,7 @@ pub use wishes::Ballot;
 
 use std::sync::{Arc, Weak};
 
+use anabranch_core::opaque::Opaque;
 use anabranch_base::env::Clock;
 use anabranch_core::import::Held;
 use anabranch_core::signing::Scheme;
@@ -105,7 +106,7 @@ use wishes::Wishes;
 /// Handle of one shard. Clones share the shard.
 #[derive(Clone)]
 pub struct Shard {
-    inner: Arc<Inner>,
+    inner: Opaque<Inner>,
 }
 
 struct Inner {

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::opaque::Opaque;
 use anabranch_base::env::{Clock, Net, Seeds, Storage};
 use anabranch_base::keys::Keys;
 use anabranch_core::region::Region;
@@ -359,7 +360,7 @@ impl Shard {
             conflicts,
             timers,
         };
-        Self { inner: Arc::new(inner) }
+        Self { inner: Opaque::new(inner) }
     }
 
     fn check_members(&self, config: &ShardConfig) -> Result<(), OpenError> {

@@ -5,8 +5,9 @@
 
 use std::future::pending;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
+use anabranch_core::opaque::{Opaque, WeakOpaque};
 use anabranch_core::{Format, Stamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -18,7 +19,7 @@ use super::ShardState;
 pub struct Siblings {
     newest: Option<watch::Sender<Stamp>>,
     format: Arc<AtomicU8>,
-    states: Arc<Mutex<Vec<Weak<ShardState>>>>,
+    states: Arc<Mutex<Vec<WeakOpaque<ShardState>>>>,
 }
 
 impl Siblings {
@@ -42,12 +43,12 @@ impl Siblings {
     }
 
     pub(super) fn add(&self, state: &Arc<ShardState>) {
-        self.states.lock().push(Arc::downgrade(state));
+        self.states.lock().push(Opaque::downgrade(&Arc::clone(state).into()));
     }
 
     /// Returns the states of all shards of the node.
-    pub(crate) fn states(&self) -> Vec<Arc<ShardState>> {
-        self.states.lock().iter().filter_map(Weak::upgrade).collect()
+    pub(crate) fn states(&self) -> Vec<Opaque<ShardState>> {
+        self.states.lock().iter().filter_map(WeakOpaque::upgrade).collect()
     }
 
     pub(super) fn exist(&self) -> bool {

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::opaque::Opaque;
 use anabranch_base::keys::{Keys, Lacking};
 use anabranch_core::context::TermStart;
 use anabranch_core::order::{Finality, Mark, blocked_by};
@@ -56,7 +57,7 @@ pub struct Applied {
 
 /// Applied state of a shard. Only the shard's machine changes it.
 pub struct ShardState {
-    region: RwLock<Region>,
+    region: Opaque<RwLock<Region>>,
     store: Store,
     head_files: Option<Arc<HeadFiles>>,
     applied: watch::Sender<Applied>,
@@ -91,7 +92,7 @@ impl ShardState {
         let order = OrderBoard::new(marks);
         let follower = Mutex::new(Follower::after(order.view()));
         Self {
-            region: RwLock::new(region),
+            region: Opaque::new(RwLock::new(region)),
             store,
             applied: watch::Sender::new(applied),
             finality: RwLock::new(finality),

@@ -40,6 +40,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use anabranch_core::opaque::Opaque;
 use anabranch_core::{Command, Context, DecodeError, Origin, Seq, Stamp};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
@@ -216,7 +217,7 @@ pub enum Sealing {
 /// Events of one shard. Clones are cheap and share the store.
 #[derive(Clone)]
 pub struct Store {
-    shared: Arc<Shared>,
+    shared: Opaque<Shared>,
 }
 
 struct Shared {
@@ -306,7 +307,7 @@ impl Store {
             unchecked_bytes: AtomicU64::new(0),
             upgrade: Mutex::default(),
         };
-        Ok(Self { shared: Arc::new(shared) })
+        Ok(Self { shared: Opaque::new(shared) })
     }
 
     /// Makes a switch wait. A thread must not hold two of these guards.

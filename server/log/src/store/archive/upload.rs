@@ -45,7 +45,7 @@ impl Archiver {
         found: &Found,
         writer: &mut SnapshotWriter,
     ) -> Result<(), ArchiveError> {
-        let shared = Arc::clone(&self.store.shared);
+        let shared = self.store.shared.clone();
         let uploaded = writer.written.partition_point(Part::is_archived);
         for part in &mut writer.written[uploaded..] {
             let id = writer.sharing.id_at(part.positions().start).expect("the archiver began it");
