@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anabranch_core::Cursor;
 use anabranch_server::hex::{from_hex, to_hex};
@@ -12,7 +12,7 @@ use crate::site::{Site, eventually};
 use crate::webhooks;
 
 /// Questions whose answers depend only on the stored data.
-pub const QUESTIONS: [&str; 20] = [
+pub const QUESTIONS: [&str; 21] = [
     "read --all --json",
     "read --all --order global --json --endpoint $US",
     "read --stream cart-1 --conflicts --json",
@@ -33,6 +33,7 @@ pub const QUESTIONS: [&str; 20] = [
     "residency list",
     "timers list hook-1",
     "read --stream hook-1 --json",
+    "aggregate get profile-1 --json",
 ];
 const ARCHIVE: &str = "folders.tar.gz";
 
@@ -42,13 +43,23 @@ pub fn record(site: &mut Site, release: &Path) {
 
 /// Stops the nodes, and stores their folders, their answers and `more` files in an archive.
 pub fn pack(site: &mut Site, archive: &Path, more: &[&str]) {
-    let answers = BTreeMap::from(QUESTIONS.map(|line| (line, site.done(line))));
-    fs::write(site.path("answers"), serde_json::to_vec(&answers).unwrap()).unwrap();
+    save_answers(site, &QUESTIONS);
     site.end("us", "KILL");
     site.end("eu", "TERM");
-    let args =
-        ["-czf", archive.to_str().unwrap(), "eu", "us", "settings", "answers", webhooks::IDS];
-    site.tool("tar", &[&args, more].concat());
+    tar(site, archive, &[&["eu", "us", webhooks::IDS], more].concat());
+}
+
+pub fn save_answers(site: &Site, questions: &[&str]) {
+    let answers = BTreeMap::from_iter(questions.iter().map(|line| (line, site.done(line))));
+    fs::write(site.path("answers"), serde_json::to_vec(&answers).unwrap()).unwrap();
+}
+
+/// Stores files in an archive, with the settings and the saved answers.
+pub fn tar(site: &Site, archive: &Path, files: &[&str]) {
+    site.tool(
+        "tar",
+        &[&["-czf", archive.to_str().unwrap(), "settings", "answers"], files].concat(),
+    );
 }
 
 /// Returns a site with the folders and the settings of a release, without access control. No node runs.
@@ -74,8 +85,16 @@ pub fn each_with(file: &str) -> Vec<Site> {
     sites
 }
 
+/// Returns the archives of this name, of all releases that have one.
+pub fn archives(name: &str) -> Vec<PathBuf> {
+    let archives = crate::releases().into_iter().map(|release| release.join(name));
+    let archives = Vec::from_iter(archives.filter(|archive| archive.exists()));
+    assert!(!archives.is_empty(), "no release has {name}");
+    archives
+}
+
 /// Returns the JSON documents of an output, or else its lines.
-fn parts(output: &str) -> Vec<Value> {
+pub fn parts(output: &str) -> Vec<Value> {
     let documents: Result<_, _> = Deserializer::from_str(output).into_iter::<Value>().collect();
     documents.unwrap_or_else(|_| output.lines().map(Value::from).collect())
 }

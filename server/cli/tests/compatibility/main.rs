@@ -1,8 +1,11 @@
 //! Compares the binary with the recordings of earlier releases (docs/contribute/compatibility-checks.md).
 
+mod copies;
 mod facts;
 mod folders;
 mod inherited;
+mod parked;
+mod shards;
 mod site;
 mod surface;
 mod tiers;
@@ -25,9 +28,14 @@ fn release(version: &str) -> PathBuf {
     in_repository("server/recorded/releases").join(version)
 }
 
+/// Returns the folders of all releases, oldest first.
 fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(release("")).unwrap().map(|entry| entry.unwrap().path());
-    let folders: Vec<_> = entries.filter(|path| path.is_dir()).collect();
+    let mut folders: Vec<_> = entries.filter(|path| path.is_dir()).collect();
+    folders.sort_by_key(|folder| {
+        let version = folder.file_name().unwrap().to_str().unwrap();
+        Vec::from_iter(version.split('.').map(|number| number.parse::<u32>().unwrap()))
+    });
     assert!(!folders.is_empty());
     folders
 }
@@ -71,7 +79,7 @@ fn record() {
     };
     let began = Instant::now();
     let folder = release(&version);
-    let mut site = Site::of_release(binary.into());
+    let mut site = Site::of_release((&binary).into());
     surface::flags(&site).save(&folder.join("flags.txt"));
     surface::configuration(&site).save(&folder.join("configuration.txt"));
     let mut facts = surface::fill(&mut site);
@@ -89,4 +97,5 @@ fn record() {
         began.elapsed() < Duration::from_secs(300),
         "the timer `overdue` has fired; record again"
     );
+    shards::record(Site::of_release(binary.into()), &folder);
 }

@@ -23,6 +23,8 @@ pub struct Site {
     /// Nodes by name. They are killed before their folder is removed.
     running: BTreeMap<String, Process>,
     dir: TempDir,
+    /// Region that commands ask, unless they name one.
+    asked: &'static str,
     /// Addresses of each region: API, Raft, gossip and console.
     pub addresses: BTreeMap<&'static str, [SocketAddr; 4]>,
 }
@@ -39,7 +41,7 @@ impl Site {
     fn of(release: Option<PathBuf>) -> Self {
         let addresses = REGIONS.map(|name| (name, std::array::from_fn(|_| free_address()))).into();
         let dir = tempfile::tempdir().unwrap();
-        let site = Self { release, dir, addresses, running: BTreeMap::new() };
+        let site = Self { release, dir, addresses, running: BTreeMap::new(), asked: "eu" };
         site.run("certs init . --regions eu,us").unwrap();
         fs::write(site.path("master.key"), "ab".repeat(32)).unwrap();
         std::os::unix::fs::symlink(crate::in_repository("examples"), site.path("examples"))
@@ -70,14 +72,20 @@ impl Site {
     /// Returns the command of a line, as [`Self::run`] reads it.
     pub fn command(&self, line: &str) -> Command {
         let today = process::tested(env!("CARGO_BIN_EXE_anabranch"));
-        let [eu, us] = REGIONS.map(|name| format!("http://{}", self.addresses[name][0]));
+        let [eu, us, asked] =
+            ["eu", "us", self.asked].map(|name| format!("http://{}", self.addresses[name][0]));
         let line =
             line.replace("$EU", &eu).replace("$US", &us).replace("$PAD", &"7".repeat(70_000));
         let line = line.replace("$FULL", &"7".repeat(16_200));
         let mut command = Command::new(self.release.as_deref().unwrap_or(&today));
         command.args(line.split_whitespace().map(|word| word.replace('~', " ")));
-        command.current_dir(&self.dir).env_clear().env("ANABRANCH_ENDPOINT", eu);
+        command.current_dir(&self.dir).env_clear().env("ANABRANCH_ENDPOINT", asked);
         command
+    }
+
+    /// Sends later commands to this region, instead of `eu`.
+    pub fn ask_at(&mut self, region: &'static str) {
+        self.asked = region;
     }
 
     /// Runs a command, at `eu` by default, and returns its output or its error. `~` is a space within an argument.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::folders::{compare, pack, unpack_file};
+use crate::folders::{archives, compare, pack, unpack_file};
 use crate::site::{Site, eventually};
 
 const ARCHIVE: &str = "tiers.tar.gz";
@@ -44,15 +44,13 @@ pub fn record(mut site: Site, release: &Path) {
     site.logged("eu", "purged the log");
     eventually(|| check_tiers(&site));
     site.done("verify --wait 50 --endpoint $EU,$US");
+    crate::copies::record(&site, release);
     pack(&mut site, &release.join(ARCHIVE), &["archive", "held.cursor", "held.session"]);
 }
 
 #[test]
 fn snapshots_archives_cursors_and_sessions_of_each_release_stay_valid() {
-    let archives = crate::releases().into_iter().map(|release| release.join(ARCHIVE));
-    let archives = Vec::from_iter(archives.filter(|archive| archive.exists()));
-    assert!(!archives.is_empty());
-    for archive in archives {
+    for archive in archives(ARCHIVE) {
         let mut site = unpack_file(&archive);
         start(&mut site);
         eventually(|| check_tiers(&site));
