@@ -49,7 +49,7 @@ test: test-quick test-slow
 test-quick:
     CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER=$PWD/scripts/test-runner.sh cargo test --workspace
 
-# Runs the tests of whole clusters on the checked build: all, or those with a word in their names, as in `just test-slow webhook`.
+# Runs the tests of whole clusters: all on the checked build, or those with a word in their names on the debug build.
 test-slow *args:
     scripts/slow-tests.sh "$@"
 
@@ -87,7 +87,7 @@ fuzz *args: checked
     target/checked/anabranch-fuzz "$@"
 
 # Puts every known bug back, one after the other. The simulation must find each of them.
-bugs: (sim "--bugs" "--jobs" "1") (test-slow "planted")
+bugs: (sim "--bugs" "--jobs" "1") (test-slow "--checked" "planted")
     cargo test --profile checked -p anabranch-core -p anabranch-log --features planted-bugs --lib planted
 
 # Runs the planted bugs and the full sweep, in which every permitted pair of features and faults must meet. Takes hours.
@@ -127,7 +127,7 @@ drill *args: checked examples
 upgrade-test: checked
     python3 scripts/upgrade-test.py target/checked/anabranch
 
-# Compares the protos and the clients with those of each release.
+# Compares the protos and the clients with those of the last release.
 compat *args: checked
     scripts/compatibility.sh {{args}}
 

@@ -1,7 +1,11 @@
 #!/usr/bin/env bash
-# Runs the test programs that `cargo test` leaves out, which have `test = false` in their Cargo.toml. Their clusters run
-# on the checked build. The arguments go to nextest, such as a part of a test's name.
+# Runs the test programs that `cargo test` leaves out, which have `test = false` in their Cargo.toml.
 #
+#     scripts/slow-tests.sh                   all tests, on the checked build
+#     scripts/slow-tests.sh WORD              those with the word in their names, on the debug build
+#     scripts/slow-tests.sh --checked WORD    the same, on the checked build
+#
+# Simulations always use the checked build. Arguments after the word go to nextest.
 # Needs Python 3. If nextest is missing, micromamba or cargo installs it under target/tools.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -17,20 +21,35 @@ if ! command -v cargo-nextest >/dev/null; then
     fi
 fi
 
-# Each line selects one program.
-programs=$(cargo metadata --no-deps --format-version 1 | python3 -c '
-import json, sys
-for package in json.load(sys.stdin)["packages"]:
-    for target in package["targets"]:
-        if target["kind"] == ["test"] and not target["test"]:
-            print("--package=" + package["name"], "--test=" + target["name"])')
-mapfile -t of_binary < <(grep -F '=anabranch-cli ' <<<"$programs" | xargs -n 1)
-mapfile -t in_process < <(grep -vF '=anabranch-cli ' <<<"$programs" | xargs -n 1)
+is_checked=$(($# == 0))
+if [ "${1:-}" = --checked ]; then
+    is_checked=1
+    shift
+fi
+programs=$(python3 scripts/slow_programs.py "${1:-}")
 
-cargo checked
+# Runs the programs that match a pattern of grep, with more options of nextest. Its code 4 says that no test has run.
+has_run=0
 failed=0
-run=(cargo nextest run --no-tests=pass "$@")
-# These programs only start the binary. They are large, and optimising them would take longer than their tests.
-ANABRANCH_TESTED=$PWD/target/checked/anabranch "${run[@]}" "${of_binary[@]}" || failed=1
-"${run[@]}" --cargo-profile checked --features anabranch-sim/planted-bugs "${in_process[@]}" || failed=1
+run() {
+    local selected code=0
+    read -ra selected < <(grep -P -- "$1" <<<"$programs" | xargs)
+    shift
+    [ ${#selected[@]} -gt 0 ] || return 0
+    cargo nextest run --no-tests=fail "${selected[@]}" "$@" || code=$?
+    [ $code = 4 ] || has_run=1
+    [ $code = 4 ] || [ $code = 0 ] || failed=1
+}
+
+optimised=(--cargo-profile checked --features anabranch-sim/planted-bugs --package=anabranch-sim)
+if [ $is_checked = 1 ]; then
+    cargo checked
+    # These programs only start the binary. They are large, and optimising them would take longer than their tests.
+    ANABRANCH_TESTED=$PWD/target/checked/anabranch run '=anabranch-cli ' "$@"
+    run '=anabranch-(?!cli )' "${optimised[@]}" "$@"
+else
+    run '=anabranch-(?!sim )' "$@"
+    run '=anabranch-sim ' "${optimised[@]}" "$@"
+fi
+[ $has_run = 1 ] || { echo "no slow test has \`${1:-}\` in its name" >&2 && exit 1; }
 exit $failed

@@ -1,4 +1,4 @@
-"""Reads cargo commands, one on each line. Fails if one compiles a library again that the two shared builds have.
+"""Reads cargo commands, one on each line. Fails if one compiles a library again that a shared build has.
 
 Cargo prints the units of a command without compiling them. Two units are the same if their package, target, profile,
 features and dependencies are.
@@ -9,7 +9,7 @@ import subprocess
 import sys
 from functools import cache
 
-BUILDS = ["cargo test --workspace", "cargo checked"]
+BUILDS = ["cargo test --workspace", "cargo checked", "cargo build --release"]
 
 
 def libraries(command: str) -> dict[int, str]:
@@ -46,7 +46,7 @@ def main(commands: list[str]) -> int:
     if failed:
         print("Use the flags of `cargo checked`, or add the library whose features differ to server/features/Cargo.toml.")
     else:
-        print(f"ok: {len(commands)} commands share the debug build and the checked build")
+        print(f"ok: {len(commands)} commands share the debug, the checked and the release build")
     return 1 if failed else 0
 
 
