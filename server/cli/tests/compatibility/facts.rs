@@ -1,4 +1,4 @@
-//! Promises of a release, as lines of the form `subject: word word …`. A later release may only add to them.
+//! Promises of a release, as lines of the form `subject: word word …`. The next release may only add to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -46,7 +46,7 @@ impl Facts {
         fs::write(file, Vec::from_iter(lines.into_values()).join("\n") + "\n").unwrap();
     }
 
-    /// Fails with the facts that any release has in its `file`, and that are neither here nor in its `changed.txt`.
+    /// Fails with the facts that the last release has in its `file`, and that are neither here nor in its `changed.txt`.
     pub fn cover(&self, file: &str) -> Result<(), String> {
         // A field that was null may have any type.
         let untyped = |(subject, word): &(String, String)| {
@@ -54,20 +54,15 @@ impl Facts {
         };
         let typed = self.0.iter().map(|(subject, word)| format!("{subject}: {word}"));
         let held: BTreeSet<_> = typed.chain(self.0.iter().filter_map(untyped)).collect();
+        let release = crate::last_release();
+        let changed = fs::read_to_string(release.join("changed.txt")).unwrap_or_default();
         let mut lost = Vec::new();
-        for release in crate::releases() {
-            let changed = fs::read_to_string(release.join("changed.txt")).unwrap_or_default();
-            for line in fs::read_to_string(release.join(file)).unwrap().lines() {
-                let (subject, words) = line.split_once(": ").unwrap();
-                for fact in words.split(' ').map(|word| format!("{subject}: {word}")) {
-                    if !held.contains(&fact) && !changed.lines().any(|line| line == fact) {
-                        lost.push(format!(
-                            "{} had `{fact}`",
-                            release.file_name().unwrap().display()
-                        ));
-                    }
-                }
-            }
+        for line in fs::read_to_string(release.join(file)).unwrap().lines() {
+            let (subject, words) = line.split_once(": ").unwrap();
+            let facts = words.split(' ').map(|word| format!("{subject}: {word}"));
+            let is_lost =
+                |fact: &String| !held.contains(fact) && !changed.lines().any(|line| line == fact);
+            lost.extend(facts.filter(is_lost).map(|fact| format!("the last release had `{fact}`")));
         }
         if lost.is_empty() { Ok(()) } else { Err(lost.join("; ")) }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anabranch_core::Cursor;
+use anabranch_core::{Cursor, Format};
 use anabranch_server::hex::{from_hex, to_hex};
 use serde_json::{Deserializer, Value};
 
@@ -23,7 +23,7 @@ pub const QUESTIONS: [&str; 21] = [
     "aggregate query seats --json",
     "conflicts list --json",
     "conflicts policy --json",
-    "classes list user --json",
+    "homes list user --json",
     "schemas show payment",
     "retention list",
     "transactions list",
@@ -130,6 +130,7 @@ pub fn compare(site: &Site, release: &Path) {
     let answers = fs::read(site.path("answers")).unwrap();
     let answers: BTreeMap<String, String> = serde_json::from_slice(&answers).unwrap();
     for (line, old) in answers {
+        let line = line.replace("classes list", "homes list");
         eventually(|| {
             let mut new = parts(&site.run(&line)?).into_iter();
             let differs = |old: Value| {
@@ -149,6 +150,41 @@ fn the_folders_of_each_release_give_the_same_answers_and_take_appends() {
         compare(&site, &release);
         site.done("append user-1 Renamed --regions 2 --within 50");
         site.done("verify --wait 50 --endpoint $EU,$US");
+    }
+}
+
+#[test]
+fn the_folders_of_each_release_reach_the_floor_by_themselves_and_can_be_finalized() {
+    let await_format = |site: &Site, format: Format| {
+        for region in ["$EU", "$US"] {
+            eventually(|| match parts(&site.run(&format!("status --json -e {region}"))?) {
+                status if status[0][0]["format"] == format.0 => Ok(()),
+                status => Err(format!("{status:?}")),
+            });
+        }
+    };
+    for release in crate::releases() {
+        let mut site = unpack(&release);
+        // One region needs no other for this, and uses a feature of the floor at once.
+        site.start("eu");
+        fs::write(
+            site.path("sheet.toml"),
+            "category = 'sheet'\nversion = 1\nfields.cells = 'document'",
+        )
+        .unwrap();
+        site.done("aggregate define sheet.toml");
+        site.done(r#"aggregate do sheet-1 cells~merge~{"a1":7}"#);
+        site.start("us");
+        await_format(&site, Format::FLOOR);
+        site.done("upgrade finalize");
+        await_format(&site, Format::NEWEST);
+        for name in ["eu", "us"] {
+            site.end(name, "KILL");
+            site.start(name);
+        }
+        site.done("verify --wait 50 --endpoint $EU,$US");
+        assert!(site.done("aggregate get sheet-1 --endpoint $US").contains("a1"), "{release:?}");
+        compare(&site, &release);
     }
 }
 

@@ -3,7 +3,6 @@
 mod copies;
 mod facts;
 mod folders;
-mod inherited;
 mod parked;
 mod shards;
 mod site;
@@ -40,9 +39,13 @@ fn releases() -> Vec<PathBuf> {
     folders
 }
 
+fn last_release() -> PathBuf {
+    releases().pop().unwrap()
+}
+
 #[test]
 fn flags_keep_their_names_variables_and_defaults() {
-    surface::flags(&Site::new()).cover("flags.txt").unwrap();
+    surface::flags().cover("flags.txt").unwrap();
 }
 
 #[test]
@@ -80,7 +83,7 @@ fn record() {
     let began = Instant::now();
     let folder = release(&version);
     let mut site = Site::of_release((&binary).into());
-    surface::flags(&site).save(&folder.join("flags.txt"));
+    surface::flags().save(&folder.join("flags.txt"));
     surface::configuration(&site).save(&folder.join("configuration.txt"));
     let mut facts = surface::fill(&mut site);
     // Only what lasts is recorded, because a later run may miss a passing state.

@@ -1,6 +1,4 @@
 //! A folder with the nodes `eu` and `us`, run by today's binary or by that of a release.
-//!
-//! Configurations are plain text here, because an older binary refuses the keys that `Config` prints.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -97,12 +95,9 @@ impl Site {
         Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)))
     }
 
-    /// Repeats a command until it succeeds. The output is empty if the release that is recorded lacks the command.
+    /// Repeats a command until it succeeds.
     pub fn done(&self, line: &str) -> String {
-        eventually(|| match self.run(line) {
-            Err(error) if self.release.is_some() && error.contains("Usage:") => Ok(String::new()),
-            result => result,
-        })
+        eventually(|| self.run(line))
     }
 
     /// Starts the node of `NAME.toml`, and waits until it first reports its health.

@@ -20,7 +20,7 @@ const REPORTS: [&str; 6] = [
     "groups describe billing --json",
 ];
 
-/// Settings of a filled site. A release gets those that it knows.
+/// Settings of a filled site.
 const SETTINGS: [&str; 5] = [
     "log.segment-size = '64KiB'\n",
     "log.reserve-size = '64KiB'\n",
@@ -29,30 +29,13 @@ const SETTINGS: [&str; 5] = [
     "listen.console = '$CONSOLE'\n",
 ];
 
-/// Released names of commands that the help no longer lists. Their help is asked for under these names.
-const HIDDEN_COMMANDS: [&str; 9] = [
-    " regions recover",
-    " classes",
-    " classes hand-over",
-    " groups hand-over",
-    " regions park",
-    " regions return",
-    " regions seal",
-    " regions renew",
-    " dev seal",
-];
-
-/// Released names of flags that the help no longer lists, each with its command. All of them take a value.
-const HIDDEN_FLAGS: [(&str, &str); 1] = [("groups create", "--settle-within")];
-
 /// Returns the arguments of all commands, with their variables, defaults and possible values.
-pub fn flags(site: &Site) -> Facts {
+pub fn flags() -> Facts {
     let mut facts = Facts::default();
-    // The binary's own help wraps, and leaves out flags that it still accepts.
+    // The binary's own help wraps.
     let mut all = anabranch_cli::definition().term_width(0);
     all.build();
     let mut commands = vec![String::new()];
-    commands.extend(HIDDEN_COMMANDS.map(str::to_owned));
     while let Some(command) = commands.pop() {
         let subject = format!("anabranch{command}");
         // Long flags have their text on the next line.
@@ -93,24 +76,7 @@ pub fn flags(site: &Site) -> Facts {
             }
         }
     }
-    for (command, alias) in HIDDEN_FLAGS {
-        add_alias(&mut facts, site, command, alias);
-    }
     facts
-}
-
-/// Gives an alias the facts of the flag that the binary takes it for, if there is one.
-fn add_alias(facts: &mut Facts, site: &Site, command: &str, alias: &str) {
-    let refusal = site.run(&format!("{command} {alias}")).unwrap_err();
-    let Some((_, named)) = refusal.split_once("a value is required for '") else { return };
-    let flag = named.split(' ').next().unwrap();
-    let subject = format!("anabranch {command}");
-    let of_command = facts.0.iter().filter(|(of, _)| *of == subject);
-    let notes = of_command.filter_map(|(_, word)| word.strip_prefix(flag));
-    let notes = notes.filter(|note| note.starts_with(['=', '/']));
-    for word in Vec::from_iter(notes.map(|note| format!("{alias}{note}"))) {
-        facts.add(&subject, word);
-    }
 }
 
 fn add_notes(facts: &mut Facts, subject: &str, name: &str, text: &str) {
@@ -159,11 +125,7 @@ pub fn configuration(site: &Site) -> Facts {
 
 /// Runs `fill.txt`, and returns the shapes of the JSON that it prints.
 pub fn fill(site: &mut Site) -> Facts {
-    let is_known = |setting: &&str| {
-        site.configure(setting);
-        !site.run("serve --check --config eu.toml").is_err_and(|why| why.contains("unknown field"))
-    };
-    let settings: String = SETTINGS.into_iter().filter(is_known).collect();
+    let settings = SETTINGS.concat();
     site.configure(&settings);
     fs::write(site.path("settings"), settings).unwrap();
     let history = r#"{"region":"eu","time":7,"stream":"old-1","type":"Imported","data":1}"#;

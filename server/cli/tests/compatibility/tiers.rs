@@ -72,35 +72,30 @@ fn the_folders_of_format_4_have_parts_on_disk_and_in_the_archive() {
 }
 
 #[test]
-fn purges_keep_a_snapshot_in_format_3_until_the_upgrade_is_finalized() {
+fn the_next_purge_turns_a_snapshot_of_format_3_into_parts() {
     let mut site = unpack_file(&crate::release("0.3.0").join(ARCHIVE));
+    let current = site.path("eu/shard-0/snapshot/current");
+    assert_eq!(fs::read(&current).unwrap()[0], 1);
     start(&mut site);
     let exported = site.done("export -");
-    let current = site.path("eu/shard-0/snapshot/current");
-    for (version, letter) in [(1, "k"), (2, "l")] {
-        let before = fs::read(&current).unwrap();
-        if version == 2 {
-            site.done("upgrade finalize");
-        }
-        add_garbage(&site, letter, 12_000);
-        eventually(|| match fs::read(&current).unwrap() {
-            now if now != before && now[0] == version => Ok(()),
-            now => Err(format!("no purge has written version {version}: {now:?}")),
-        });
-        site.end("eu", "KILL");
-        site.start("eu");
-        assert!(site.done("export -").starts_with(&exported));
-        site.done("verify --wait 50 --endpoint $EU,$US");
-    }
+    add_garbage(&site, "k", 12_000);
+    eventually(|| match fs::read(&current).unwrap() {
+        now if now[0] == 2 => Ok(()),
+        now => Err(format!("no purge has written parts: {now:?}")),
+    });
+    site.end("eu", "KILL");
+    site.start("eu");
+    assert!(site.done("export -").starts_with(&exported));
+    site.done("verify --wait 50 --endpoint $EU,$US");
 }
 
 #[test]
-fn an_archive_of_format_3_becomes_parts_once_the_upgrade_is_finalized() {
+fn an_archive_of_format_3_becomes_parts() {
     let mut site = unpack_file(&crate::release("0.3.0").join(ARCHIVE));
     let lives = fs::read_dir(site.path("archive/us")).unwrap().flatten();
     let folder = lives.map(|life| life.path().join("shard-0")).find(|it| it.exists()).unwrap();
     let old = || fs::read_dir(&folder).unwrap().flatten().filter(|it| it.path().is_file()).count();
-    let before = old();
+    assert!(old() > 0);
     // The snapshot of `eu` is one log, and moves too.
     let archive = format!("archive = {{ to = {:?}, after = '1s' }}", site.path("archive"));
     for (name, setting) in [("us.toml", "log.purge-after = '0s'"), ("eu.toml", &archive)] {
@@ -111,13 +106,6 @@ fn an_archive_of_format_3_becomes_parts_once_the_upgrade_is_finalized() {
     let of_eu = site.done("export -");
     let exported = site.done("export - --skip-withheld --endpoint $US");
     add_garbage(&site, "k", 12_000);
-    eventually(|| match site.run("status --endpoint $US")? {
-        status if status.contains("anabranch upgrade finalize`") => Ok(()),
-        status => Err(status),
-    });
-    assert!(before > 0 && old() == before && !folder.join("0").exists());
-
-    site.done("upgrade finalize");
     eventually(|| if old() == 0 { Ok(()) } else { Err(format!("{} objects are left", old())) });
     eventually(|| match site.run("status --endpoint $EU")? {
         status if status.contains("moved to the archive") => Ok(()),
