@@ -23,18 +23,14 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "jepsen/clients"))
 from regions import Regions, eventually
 
-LAST_RELEASE = "3296180a"
+LAST_RELEASE = "76c1dcf0"
 REGIONS = ["eu", "us", "asia"]
 IDS = [1, 2, 3]
 NODES = [(region, number) for number in IDS for region in REGIONS]
 PORT = int(os.environ.get("UPGRADE_PORT", "21000"))
 PATIENCE_SECONDS = 180
 FRACTION = {"category": "shop", "version": 1, "fields": {"price": "pn-counter"}, "on": {"Sold": ["price += 4.99"]}}
-# The newest format, a command that needs it, and a read of what that writes.
-NEW_FORMAT = 5
-NEW_FEATURE = "aggregate define profile.json"
-READ_FEATURE = "read --stream $definition-profile"
-DOCUMENT = {"category": "profile", "version": 1, "fields": {"settings": "document"}}
+NEW_FORMAT = 6
 
 Node = tuple[str, int]
 
@@ -150,8 +146,6 @@ class Drill(Regions):
         self.succeeds([first], "groups create billing --category shop")
         self.succeeds([first], "delete probe-1")
         self.roll(NODES[-1:], self.new)
-        if has_old_format:
-            self.refuses(first, NEW_FEATURE, "anabranch upgrade finalize")
         self.roll(NODES, self.old)
         self.roll(NODES, self.new)
         assert not any("cannot read the checkpoint" in log.read_text() for log in Path().glob("*.log"))
@@ -164,16 +158,16 @@ class Drill(Regions):
     def finalize(self) -> None:
         first = NODES[0]
         self.stop(("eu", 3))
-        self.refuses(first, "upgrade finalise", "node 3 of eu has not reported")
+        self.refuses(first, "upgrade finalize", "node 3 of eu has not reported")
         shutil.copytree("eu-3", "before")
         self.roll([("eu", 3)], self.new)
         self.succeeds([first], "upgrade finalize", "finalized at format")
-        self.succeeds([NODES[-1]], NEW_FEATURE)
+        self.succeeds([NODES[-1]], "append late-1 Written")
         print(self.ask([first], "upgrade status").stdout)
 
     def go_back_too_late(self) -> None:
         for node in [("eu", 2), ("us", 2)]:
-            self.succeeds([node], READ_FEATURE, "profile@0")
+            self.succeeds([node], "read --stream late-1", "late-1@0")
             self.restart(node, self.old)
             assert self.running[node].wait(PATIENCE_SECONDS) != 0
             print(f"  the last release on {name(node)}: {Path(f'{name(node)}.log').read_text().splitlines()[-1]}")
@@ -212,7 +206,6 @@ class Drill(Regions):
         for key in ("disk.key", "master.key"):
             Path(key).write_text(os.urandom(32).hex())
         Path("shop.json").write_text(json.dumps(FRACTION))
-        Path("profile.json").write_text(json.dumps(DOCUMENT))
         for node in NODES:
             self.restart(node, self.old)
         with ThreadPoolExecutor(len(REGIONS)) as pool:

@@ -1,17 +1,16 @@
 //! Upgrades under faults. The law: no node holds anything of a format that it does not read, and nothing is finalized
 //! while a node is old or silent.
 //!
-//! An old node is today's code that reads only the base format. `just upgrade-test` runs a real earlier release.
+//! An old node is today's code that reads no format above the floor. `just upgrade-test` runs a real earlier release.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::{Format, Region};
-use anabranch_proto::v1::aggregates_client::AggregatesClient;
 use anabranch_proto::v1::cluster_client::ClusterClient;
 use anabranch_proto::v1::events_client::EventsClient;
-use anabranch_proto::v1::{AppendRequest, DefineRequest, NewEvent, UpgradeRequest};
+use anabranch_proto::v1::{AppendRequest, NewEvent, UpgradeRequest};
 use anabranch_server::env::{Net, dial};
 use anabranch_server::regions::Goal;
 use anabranch_sim::cluster::{API_PORT, Cluster, NodeAt, Shape, region_name};
@@ -28,7 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-const OLD: Format = Format::BASE;
+const OLD: Format = Format::FLOOR;
 const NEW: Format = Format::NEWEST;
 /// Seeds of the run with faults.
 const SEEDS: Range<u64> = 1..9;
@@ -37,13 +36,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const FIRST: NodeAt = NodeAt(0, 0);
 /// The only node of the last region.
 const FAR: NodeAt = NodeAt(2, 0);
-const DEFINITIONS: &str = "$definition-shop";
-const FRACTION: &str = r#"{"category": "shop", "version": 1, "format": 3,
-    "fields": {"price": "pn-counter"}, "on": {"Sold": ["price += 4.99"]}}"#;
+/// Stream that is written only in a finalized log, so that it stands for a feature of the new format.
+const LATE: &str = "late-1";
 
 enum Call {
     Append(NewEvent),
-    Define,
     Finalize,
 }
 
@@ -62,10 +59,6 @@ impl Call {
             Self::Append(event) => {
                 let request = AppendRequest { events: vec![event], ..Default::default() };
                 EventsClient::new(channel).append(request).await.map(drop)
-            }
-            Self::Define => {
-                let request = DefineRequest { definition: FRACTION.into(), ..Default::default() };
-                AggregatesClient::new(channel).define(request).await.map(drop)
             }
             Self::Finalize => ClusterClient::new(channel)
                 .upgrade(UpgradeRequest { finalize: true })
@@ -125,10 +118,6 @@ impl Trial {
         self.nodes.iter().all(|at| self.look(*at, &holds).iter().min() == Some(&true))
     }
 
-    fn has_compressed(&self) -> bool {
-        self.cluster.seats().any(|seat| seat.storage.compressed() > 0)
-    }
-
     fn is_finalized_somewhere(&self) -> bool {
         self.nodes.iter().any(|at| self.look(*at, Region::format).contains(&NEW))
     }
@@ -141,11 +130,11 @@ impl Trial {
             self.cluster.step().unwrap();
             for at in &self.nodes {
                 let reads = *self.cluster.seat(*at).reads.lock();
-                for (format, has_fraction) in
-                    self.look(*at, |log| (log.format(), log.stream(DEFINITIONS).is_some()))
+                for (format, has_late) in
+                    self.look(*at, |log| (log.format(), log.stream(LATE).is_some()))
                 {
                     assert!(
-                        format <= reads && (format == NEW || !has_fraction),
+                        format <= reads && (format == NEW || !has_late),
                         "law: {at} holds too much"
                     );
                 }
@@ -186,9 +175,7 @@ impl Trial {
     fn append(&mut self) {
         let at = *self.nodes.choose(&mut self.random).unwrap();
         let stream = format!("shop-{}", self.cluster.elapsed().as_millis());
-        // Each event fills a segment.
-        let payload = format!("{{{}}}", " ".repeat(16 << 10));
-        if self.call(at, Call::append(&stream, "Sold", &payload)).is_ok() {
+        if self.call(at, Call::append(&stream, "Sold", "{}")).is_ok() {
             self.acknowledged.push(stream);
         }
     }
@@ -238,13 +225,7 @@ fn an_upgrade_is_finalized_under_faults() {
             trial.append();
         }
         trial.wait(2 * SETTLE);
-        trial.refuses(order[0], Call::Define, &named(last));
         trial.refuses(order[1], Call::Finalize, &named(last));
-        trial.refuses(
-            order[2],
-            Call::append(DEFINITIONS, "DefinitionDeclared", FRACTION),
-            "upgrade finalize",
-        );
         trial.restart(last, NEW);
         let silent = NodeAt(0, trial.random.random_range(1..3));
         trial.cluster.kill(silent);
@@ -253,7 +234,6 @@ fn an_upgrade_is_finalized_under_faults() {
         trial.restart(silent, NEW);
         trial.wait(SETTLE);
         assert!(!trial.is_finalized_somewhere());
-        assert!(!trial.has_compressed(), "law: an old node could not read a segment");
 
         // The call is cut off half-way, and two nodes go back just too late.
         drop(trial.send(FIRST, Call::Finalize));
@@ -264,16 +244,13 @@ fn an_upgrade_is_finalized_under_faults() {
         }
         trial.stops(silent, "is finalized at format");
         trial.wait(2 * SETTLE);
-        trial.call(NodeAt(1, 0), Call::Define).unwrap();
+        trial.call(NodeAt(1, 0), Call::append(LATE, "Written", "{}")).unwrap();
         (0..5).for_each(|_| trial.append());
         trial.wait(SETTLE);
 
         trial.restart(silent, NEW);
         trial.restart(FAR, NEW);
-        trial.until("all hold the definition", |trial| {
-            trial.all(|log| log.stream(DEFINITIONS).is_some())
-        });
-        assert!(trial.has_compressed() || trial.cluster.shape().encrypts);
+        trial.until("all hold the late event", |trial| trial.all(|log| log.stream(LATE).is_some()));
         assert!(!trial.acknowledged.is_empty());
         for stream in trial.acknowledged.clone() {
             let holds = |log: &Region| log.stream(&stream).is_some();
@@ -312,7 +289,7 @@ fn a_parked_region_counts_and_a_sealed_one_does_not() {
     trial.refuses(FIRST, Call::Finalize, &format!("region {} does not answer", region_name(FAR.0)));
     trial.change_far(Goal::Seal(Default::default()));
     trial.call(FIRST, Call::Finalize).unwrap();
-    trial.call(NodeAt(1, 0), Call::Define).unwrap();
+    trial.call(NodeAt(1, 0), Call::append(LATE, "Written", "{}")).unwrap();
 }
 
 #[test]

@@ -23,30 +23,12 @@ pub async fn status_of_all<E, F: Future<Output = Result<StatusResponse, E>>>(
     Ok(all)
 }
 
-impl StatusResponse {
-    /// Returns the release of the node that has answered, for people. Releases up to 0.2.0 all call themselves 0.1.0.
-    pub fn release(&self) -> &str {
-        if self.format == 0 && !self.is_of_first_release() { UNANNOUNCED } else { &self.version }
-    }
-
-    /// Returns true if a node of release 0.1.0 has answered. It does not tell the number of shards.
-    pub fn is_of_first_release(&self) -> bool {
-        self.format == 0 && self.shards == 0
-    }
-}
-
 impl crate::v1::NodeStatus {
     /// Returns the release of the node for people, if it was heard.
     pub fn release(&self) -> Option<&str> {
-        (self.reads > 0).then_some(if self.version.is_empty() {
-            UNANNOUNCED
-        } else {
-            &self.version
-        })
+        (self.reads > 0).then_some(&self.version)
     }
 }
-
-const UNANNOUNCED: &str = "0.2.0";
 
 /// Returns one status for all shards. Counts are added up, and the worst state stands for all. Leader, term
 /// and nodes are those of the first shard. The leader is 0 if any shard lacks one.

@@ -70,8 +70,6 @@ bugs! {
     UnheardNodeIgnored = "unheard-node-ignored",
     /// A finalized log gives its events to a log of an older format (law of upgrades).
     OlderFormatServed = "older-format-served",
-    /// A segment is compressed while the last release may still have to read it (law of upgrades).
-    CompressedBeforeFinalize = "compressed-before-finalize",
     /// The global order delivers an event while another shard can still bring an earlier one (law 6).
     ShardsNotAwaited = "shards-not-awaited",
     /// A shard stamps its events without regard to the other shards (law 10).
@@ -437,8 +435,7 @@ impl Bug {
     ];
 
     /// Bugs about upgrades. The simulation's test `upgrades` finds them.
-    pub const OF_UPGRADES: &[Self] =
-        &[Self::UnheardNodeIgnored, Self::OlderFormatServed, Self::CompressedBeforeFinalize];
+    pub const OF_UPGRADES: &[Self] = &[Self::UnheardNodeIgnored, Self::OlderFormatServed];
 
     /// Bugs about the members. The random model of this crate finds them: it makes thousands of
     /// changes in the time in which the simulation makes one.

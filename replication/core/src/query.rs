@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::{Context, Scope};
 use crate::event::{Event, EventRef, EventView, category};
-use crate::format::{Feature, Format};
 
 /// Beginning of the metadata keys that are tags. With a value that is not empty, such a key is ordinary metadata.
 pub const TAG_PREFIX: &str = "$tag:";
@@ -254,10 +253,9 @@ impl Condition {
         }
     }
 
-    /// Returns the form in which a log of this format stores it.
-    pub fn stored(&self, format: Format) -> StoredCondition {
-        let all_types = format.allows(Feature::BREACHES_BY_ALL_TYPES);
-        StoredCondition { query: self.query.clone(), within: self.within.clone(), all_types }
+    /// Returns the form in which the log stores it.
+    pub fn stored(&self) -> StoredCondition {
+        StoredCondition { query: self.query.clone(), within: self.within.clone(), all_types: true }
     }
 }
 
@@ -372,9 +370,10 @@ mod tests {
         let within = Within::Category("course".into());
         let condition = Condition { query: query("A #x|B"), within, ..Condition::default() };
         let text = r##"{"query":[{"types":["A"],"tags":["#x"]},{"types":["B"]}],"within":{"category":"course"}}"##;
-        assert_eq!(condition.stored(Format(3)).text(), text);
-        assert_eq!(StoredCondition::from_text(text), Some(condition.stored(Format(3))));
-        let all = Condition::default().stored(Format(4));
+        let of_format_3 = StoredCondition { all_types: false, ..condition.stored() };
+        assert_eq!(of_format_3.text(), text);
+        assert_eq!(StoredCondition::from_text(text), Some(of_format_3));
+        let all = Condition::default().stored();
         assert_eq!(all.text(), r#"{"query":[],"within":"all","all_types":true}"#);
         assert_eq!(StoredCondition::from_text(&all.text()), Some(all));
     }

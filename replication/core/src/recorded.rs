@@ -37,14 +37,12 @@ pub(crate) fn recorded(name: &str, written: &[u8]) -> Bytes {
     bytes_of_hex(&held)
 }
 
-/// Checks the recorded checkpoints of a region, before and after its log is finalized.
+/// Checks the recorded checkpoint of a region.
 pub(crate) fn check_checkpoints(suffix: &str, region: &crate::Region) {
     let mut region = region.clone();
-    for version in [9, 11] {
-        let bytes = recorded(&format!("checkpoint-{version}{suffix}"), &region.encode_checkpoint());
-        assert!(crate::Region::decode_checkpoint(bytes).unwrap() == region);
-        accept(&mut region, &Command::Finalize { format: crate::format::Format(3) });
-    }
+    accept(&mut region, &Command::Finalize { format: crate::format::Format(3) });
+    let bytes = recorded(&format!("checkpoint-11{suffix}"), &region.encode_checkpoint());
+    assert!(crate::Region::decode_checkpoint(bytes).unwrap() == region);
 }
 
 fn lines_of_hex(bytes: &[u8]) -> String {
@@ -186,8 +184,14 @@ fn checkpoints_keep_their_bytes() {
     accept(&mut region, &local(4, author.write(at(10), cut(&[("us", 1)]), &[vote]), &[0]));
     accept(&mut region, &Command::Renew { incarnation: crate::Incarnation::of_guest(7) });
     check_checkpoints("", &region);
-    let older = bytes_of_hex(include_str!("../recorded/checkpoint-8.hex"));
-    assert!(crate::Region::decode_checkpoint(older).is_err(), "refused, not misread");
+    for older in
+        [include_str!("../recorded/checkpoint-8.hex"), include_str!("../recorded/checkpoint-9.hex")]
+    {
+        assert!(
+            crate::Region::decode_checkpoint(bytes_of_hex(older)).is_err(),
+            "refused, not misread"
+        );
+    }
 }
 
 #[test]

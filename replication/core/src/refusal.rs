@@ -20,7 +20,6 @@ use crate::aggregate::BadOperation;
 use crate::class::{ClassRefused, Home};
 use crate::context::Context;
 use crate::event::EventId;
-use crate::format::Feature;
 use crate::groups::GroupRefused;
 use crate::id::{Dot, RegionName, Seq};
 use crate::rights::Counter;
@@ -401,18 +400,6 @@ impl Refusal {
     /// Refuses because no leader takes the append now.
     pub fn no_leader(why: impl Into<Cow<'static, str>>) -> Self {
         Self::NoLeader { why: why.into() }
-    }
-}
-
-impl Feature {
-    /// Returns the refusal of a request whose `field` uses the feature too early. `obstacles` name nodes and regions.
-    pub fn refusal(self, field: &str, obstacles: &[String]) -> Refusal {
-        let Self { since, name } = self;
-        let obstacles: String = obstacles.iter().flat_map(|obstacle| ["; ", obstacle]).collect();
-        let problem = format!(
-            "{name} needs format {since}{obstacles}; once all nodes are upgraded, run `anabranch upgrade finalize`"
-        );
-        Refusal::NotNow(Invalid::new(field, problem, 0, 0))
     }
 }
 

@@ -43,12 +43,6 @@ pub fn is_marked(event: &EventRef<'_>) -> bool {
         && event.metadata().any(|(key, _)| key == MARK)
 }
 
-/// Returns true if an event of type [`EVENT_TYPE`] has an operation on another kind of field.
-pub fn is_mixed(payload: &[u8]) -> bool {
-    let operations = Operations::from_json(payload).unwrap_or_default().operations;
-    operations.iter().any(|operation| !operation.action.is_about_rights())
-}
-
 /// Returns true if an event only moves rights between regions, and changes no value.
 pub(crate) fn only_moves(event: Written<'_>) -> bool {
     let moves =

@@ -92,8 +92,7 @@ pub enum Frame {
     },
     /// Server to puller: digests and heartbeat.
     Report(Report),
-    /// Both directions: the sender's log has this format now. Never sent for [`Format::BASE`], because release 0.2.0
-    /// ends the session at this frame.
+    /// Both directions: the sender's log has this format now.
     Format(Format),
 }
 

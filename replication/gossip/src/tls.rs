@@ -35,12 +35,7 @@ use self::trust::Trust;
 
 /// Protocol name of gossip in TLS (ALPN). Its number is the version of the framing and of the first
 /// frame. That frame holds the version of everything else.
-pub const ALPN: &[u8] = b"anabranch-gossip/1";
-
-/// Protocol name that nodes prefer if both sides count all kinds of votes about the members. Its number
-/// rises with each new kind. Everything else is the same as with [`ALPN`].
-/// Nodes of earlier versions do not know this name.
-pub const ALPN_VOTES: &[u8] = b"anabranch-gossip/1+votes3";
+pub const ALPN: &[u8] = b"anabranch-gossip/1+votes3";
 
 const REGION_SUFFIX: &str = ".region.anabranch";
 
@@ -205,7 +200,7 @@ impl TlsIdentity {
         // Every session checks the certificates again, so a withdrawn certificate ends with its session.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        config.alpn_protocols = vec![ALPN_VOTES.to_vec(), ALPN.to_vec()];
+        config.alpn_protocols = vec![ALPN.to_vec()];
         Ok(config)
     }
 
@@ -219,7 +214,7 @@ impl TlsIdentity {
             .with_root_certificates(self.roots.clone())
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())?;
         config.resumption = Resumption::disabled();
-        config.alpn_protocols = vec![ALPN_VOTES.to_vec(), ALPN.to_vec()];
+        config.alpn_protocols = vec![ALPN.to_vec()];
         Ok(config)
     }
 
@@ -358,48 +353,5 @@ mod tests {
         let foreign = TlsIdentity::from_pem(ca.cert_pem(), &issued.cert_pem, &issued.key_pem);
         let foreign = foreign.unwrap().check(Duration::ZERO).unwrap_err();
         assert!(matches!(foreign, TlsError::Unbelieved { .. }), "{foreign}");
-    }
-
-    #[test]
-    fn nodes_that_do_not_count_votes_are_recognised_and_still_served() {
-        let region = RegionName::new("eu").unwrap();
-        let identity = DevCa::generate().unwrap().identity(&region, &[]).unwrap();
-        let agreed = |client_is_old, server_is_old| {
-            let mut client = identity.client_config().unwrap();
-            let mut server = identity.server_config().unwrap();
-            if client_is_old {
-                client.alpn_protocols = vec![ALPN.to_vec()];
-            }
-            if server_is_old {
-                server.alpn_protocols = vec![ALPN.to_vec()];
-            }
-            let name = ServerName::try_from(region_server_name(&region)).unwrap();
-            let mut client = rustls::ClientConnection::new(Arc::new(client), name).unwrap();
-            let mut server = rustls::ServerConnection::new(Arc::new(server)).unwrap();
-            for _ in 0..3 {
-                let mut bytes = Vec::new();
-                while client.wants_write() {
-                    client.write_tls(&mut bytes).unwrap();
-                }
-                let mut bytes = &bytes[..];
-                while !bytes.is_empty() {
-                    server.read_tls(&mut bytes).unwrap();
-                    server.process_new_packets().unwrap();
-                }
-                let mut bytes = Vec::new();
-                while server.wants_write() {
-                    server.write_tls(&mut bytes).unwrap();
-                }
-                let mut bytes = &bytes[..];
-                while !bytes.is_empty() {
-                    client.read_tls(&mut bytes).unwrap();
-                    client.process_new_packets().unwrap();
-                }
-            }
-            client.alpn_protocol().map(<[u8]>::to_vec)
-        };
-        assert_eq!(agreed(false, false).as_deref(), Some(ALPN_VOTES));
-        assert_eq!(agreed(true, false).as_deref(), Some(ALPN));
-        assert_eq!(agreed(false, true).as_deref(), Some(ALPN));
     }
 }

@@ -37,7 +37,6 @@ async fn each_region_gets_the_events_of_the_other_and_compares_the_clocks() {
     .await;
     let link = eu.link("us");
     assert_eq!((link.state, link.connected), (LinkState::Direct, true));
-    assert!(link.counts_votes);
     assert!(link.rtt.is_some() && link.bytes_in > 0 && link.bundles_in > 0);
     eventually(SOON, "us is estimated to be 250 ms ahead", || {
         eu.link("us").clock_offset_ms.is_some_and(|offset| (150..350).contains(&offset))

@@ -62,9 +62,6 @@ impl Service for Api {
         let message = request.get_ref();
         let definition = defining::read(&message.definition)?;
         self.check(&request, &Verb::Declare.on(Streams::Category(definition.category.clone())))?;
-        if let Some(feature) = definition.needs() {
-            self.require(feature, "definition").await?;
-        }
         self.check_residency_of(&definition)?;
         self.finish_defining(&request, &definition).await?;
         if !message.force {

@@ -4,14 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::traces::TraceParent;
-use anabranch_core::format::Feature;
+use anabranch_core::Dot;
 use anabranch_core::query::Condition;
-use anabranch_core::{Dot, Region};
 use anabranch_engine::gateway::forward::{
     checked_by_version, forwarded_for, hops, is_continuation, was_forwarded,
 };
 use anabranch_engine::gateway::{Call, Failed, wire};
-use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{LEADER, TRACEPARENT};
 use anabranch_proto::v1;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -81,13 +79,8 @@ impl Api {
         Ok(v1::AppendResponse { shards: self.gateway.shards().count().into(), ..appended })
     }
 
-    /// Refuses a condition until the upgrade is finalized, and gives it the types that its read has matched.
+    /// Gives a condition the types that its read has matched.
     async fn ready_condition(&self, condition: &mut Condition) -> Result<(), Status> {
-        let allows =
-            |shard: &Shard| shard.state().region(Region::format).allows(Feature::CONDITIONS);
-        if !self.gateway.shards().iter().all(allows) {
-            Box::pin(self.require(Feature::CONDITIONS, "expectations")).await?;
-        }
         if condition.follows_upcast() && condition.query.has_types() {
             self.widen_condition(condition).await?;
         }

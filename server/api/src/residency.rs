@@ -6,7 +6,6 @@ use anabranch_core::aggregate::Definition;
 use anabranch_core::atlas::access::{self, Streams};
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
-use anabranch_core::format::Feature;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::topic_stream;
 use anabranch_core::refusal::Invalid;
@@ -37,7 +36,6 @@ impl Residency for Api {
         let v1::SetResidencyRequest { category, regions, keep_existing, session_token } =
             request.into_inner();
         let rule = Rule::set(&self.name("category", category)?, &regions).map_err(Failed::from)?;
-        self.require(Feature::RESIDENCY, "category").await?;
         let seen = self.await_session_in_all(session_token).await?;
         for shard in self.gateway.shards().iter() {
             let change = shard.state().region(|region| Change::checked(region, &rule))?;

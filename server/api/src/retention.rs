@@ -5,7 +5,6 @@ mod deleted;
 use std::sync::Arc;
 
 use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::format::Feature;
 use anabranch_core::retention::{Record, RetentionPolicy, Scope};
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Stamp};
@@ -105,11 +104,10 @@ impl Retention for Api {
 }
 
 impl Api {
-    /// Refuses an expiry that old nodes would ignore, or that would leave bounded counters behind.
+    /// Refuses an expiry that would leave bounded counters behind.
     async fn check_expiry(&self, call: &Call, scope: &Scope) -> Result<(), Status> {
         const FIELD: &str = "rule.max_idle_ms";
         call.pass.check(&Verb::Delete.on(scope.clone().into())).map_err(refusal_status)?;
-        self.require(Feature::EXPIRY, FIELD).await?;
         let state = Arc::clone(self.gateway.shards().first().state());
         let category = scope.category().to_owned();
         let found = call.pass.account.long_work(move |_| has_bounded_counter(&*state, &category));

@@ -6,9 +6,8 @@ use std::time::Duration;
 use anabranch_core::Refusal;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::class::{self, Change, ClassRefused};
-use anabranch_core::format::Feature;
 use anabranch_core::kafka::kind::{
-    declaring_stream, homed_for_topic, is_deleted, is_part, log_partitions, partitions_max,
+    declaring_stream, homed_for_topic, is_deleted, is_part, log_partitions,
 };
 use anabranch_core::kafka::{Code, Shape, category_of, topic_of};
 use anabranch_core::region::Region;
@@ -30,8 +29,6 @@ use super::wire::{Fault, In, Out, Read};
 /// Longest wait until all regions have confirmed a home, and the pause between two looks.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Longest wait until a new installation has its format.
-const FINALIZED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Function that makes an append from the applied state. It is called again if that state was outdated.
 type Plan<'a> = &'a (dyn Fn(&Region) -> Result<Option<Submission>, Fault> + Sync);
@@ -115,11 +112,8 @@ fn is_homed(region: &Region, category: &str) -> bool {
     region.homes().of_category(category).is_some()
 }
 
-fn growth(shape: &Shape, partitions: u32, most: u32) -> Result<Submission, Fault> {
-    let added = shape.growth(partitions).map_err(|why| Fault::new(Code::InvalidPartitions, why))?;
-    let too_new =
-        || Fault::new(Code::InvalidPartitions, Feature::TOPICS.refusal("partitions", &[]));
-    (partitions <= most).then_some(added).ok_or_else(too_new)
+fn growth(shape: &Shape, partitions: u32) -> Result<Submission, Fault> {
+    shape.growth(partitions).map_err(|why| Fault::new(Code::InvalidPartitions, why))
 }
 
 /// Returns the append that creates a log topic.
@@ -134,17 +128,11 @@ fn creation(
     if shape.partitions() > 0 || has(declaring_stream(name)) {
         return Err(exists(name));
     }
-    let mut added = growth(&shape, partitions, partitions_max(region))?;
+    let mut added = growth(&shape, partitions)?;
     if (0..partitions).any(|nth| has(shape.topic.partition_stream(name, nth))) {
         return Err(exists(name));
     }
-    if !region.format().allows(Feature::TOPICS) {
-        // Release 0.2.0 ignores the other settings, and its programs must keep working during an upgrade.
-        let mut limits = configs.iter().filter(|(key, _)| key.starts_with("retention."));
-        if let Some((key, _)) = limits.find(|(_, value)| *value != "-1") {
-            return Err(Fault::new(Code::InvalidConfig, Feature::TOPICS.refusal(key, &[])));
-        }
-    } else if *configs != shape.topic.configs {
+    if *configs != shape.topic.configs {
         added.request.events.push(shape.topic.with(configs.clone()).event(name));
     }
     Ok(added)
@@ -183,9 +171,6 @@ impl Session {
         let (gateway, state) = (self.gateway(), self.kafka.state());
         if !self.is_free(name).await {
             return Err(exists(name));
-        }
-        if !configs.is_empty() && !self.await_format(patience).await {
-            tracing::warn!(topic, "a topic cannot have settings until the upgrade is finalized");
         }
         // A refusal after the declaration would leave the home behind.
         let added = state.region(|region| creation(region, name, partitions, configs))?;
@@ -280,20 +265,6 @@ impl Session {
         }
     }
 
-    /// Waits a moment until topics can have settings. Returns false if they cannot.
-    async fn await_format(&self, patience: Patience) -> bool {
-        let allows = || self.kafka.state().region(|region| region.format().allows(Feature::TOPICS));
-        if !allows() {
-            // A new installation gets its format only after its regions have met.
-            let _ = patience.repeat(|| self.check_all_answer()).await;
-        }
-        let deadline = Instant::now() + FINALIZED_WITHIN;
-        while !allows() && Instant::now() < deadline {
-            sleep(LOOK_EVERY).await;
-        }
-        allows()
-    }
-
     /// Returns true if a category has such a stream.
     async fn has_stream(
         &self,
@@ -310,8 +281,7 @@ impl Session {
 
     async fn grow(&self, topic: &str, partitions: u32, only_checks: bool) -> Result<(), Fault> {
         let name = self.category_for(&[Verb::Append, Verb::Declare], topic)?;
-        let most = self.kafka.state().region(partitions_max);
-        self.change_log_topic(&name, only_checks, &|shape| growth(shape, partitions, most)).await
+        self.change_log_topic(&name, only_checks, &|shape| growth(shape, partitions)).await
     }
 
     /// Changes a log topic. An announced topic becomes one first.

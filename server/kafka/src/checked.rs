@@ -5,7 +5,6 @@ use std::sync::Arc;
 use anabranch_base::admission::Held;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::format::Feature;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::{Event, Limits, Refusal};
@@ -21,8 +20,6 @@ use super::wire::Fault;
 
 /// Memory that an event takes besides its texts and its payload.
 const EVENT_BYTES: usize = 512;
-/// Bytes of a record's key and headers that release 0.2.0 can commit.
-const OLD_KEY_AND_HEADERS_BYTES: usize = 12_000;
 
 /// Batch that has passed its checks.
 pub(super) struct Checked {
@@ -66,11 +63,6 @@ impl Session {
         })
     }
 
-    /// Returns true if every coordinator takes long headers, and tells offsets.
-    pub(super) fn places_batches(&self) -> bool {
-        self.kafka.state().region(|region| region.format().allows(Feature::PLACED_BATCHES))
-    }
-
     pub(super) async fn check(
         &self,
         topic: &str,
@@ -92,30 +84,10 @@ impl Session {
         }
         let account = &self.pass.account;
         let now_ms = self.gateway().clock().unix_ms();
-        let is_for_old = is_transactional && !self.places_batches();
-        let takes_tags =
-            self.kafka.state().region(|region| region.format().allows(Feature::CONDITIONS));
         let events_of = move |stream: &str, part: &Batch| {
             let records = part.records()?;
             check_records(&settings, now_ms, &records)?;
-            for record in &records {
-                if is_for_old {
-                    let bytes =
-                        record.key.as_deref().map_or(0, <[u8]>::len) + record.headers.len() - 1;
-                    at_most(
-                        "bytes of a key and headers until the upgrade is finalized",
-                        OLD_KEY_AND_HEADERS_BYTES,
-                        bytes,
-                    )?;
-                }
-            }
-            let events = events_with_subjects(stream, records)?;
-            // Release 0.2.0 would not give such a record back as it was sent.
-            if !takes_tags && events.iter().any(|event| event.tags().next().is_some()) {
-                let why = "a record may not have a header $tag: until the upgrade is finalized";
-                return Err(Fault::new(Code::InvalidRecord, why));
-            }
-            Ok(events)
+            events_with_subjects(stream, records)
         };
         let takes_long = batch.is_compressed() || !batch.may_be_one_append();
         // The appends of the parts need room too.

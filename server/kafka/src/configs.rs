@@ -1,7 +1,6 @@
 //! Reporting and changing the settings of topics.
 
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::format::Feature;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::{Code, Shape, category_of};
 use anabranch_core::retention::Scope;
@@ -146,8 +145,7 @@ impl Kafka {
     pub(super) fn check_quorum(&self, edits: &[Edit]) -> Result<(), Fault> {
         let voters = self.gateway().neighbours().iter().filter(|node| node.is_voter).count();
         let quorum = voters / 2 + 1;
-        let (members, format) =
-            self.state().region(|region| (region.members().len(), region.format()));
+        let members = self.state().region(|region| region.members().len());
         for (name, _, value) in edits.iter().filter(|(_, operation, _)| *operation == SET) {
             let Some(Ok(copies)) = value.as_ref().map(|value| value.trim().parse::<usize>()) else {
                 continue;
@@ -156,9 +154,6 @@ impl Kafka {
                 // As in Kafka, all replicas are always enough.
                 "min.insync.replicas" if copies.min(voters) > quorum => {
                     format!("{name} is {copies}, but this region's quorum is {quorum}")
-                }
-                MIN_REGIONS if !format.allows(Feature::TOPIC_REGIONS) => {
-                    Feature::TOPIC_REGIONS.refusal("configs", &[]).to_string()
                 }
                 MIN_REGIONS if copies > members => {
                     format!("{name} is {copies}, but the number of member regions is {members}")

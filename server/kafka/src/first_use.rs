@@ -2,7 +2,6 @@
 //! `Metadata` only *announces* a topic. Its first record makes it a log topic, and any event makes it a category topic.
 
 use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::format::Feature;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::{Code, category_of};
 use anabranch_core::region::Region;
@@ -21,10 +20,8 @@ impl Session {
         let partitions = self.kafka.auto_partitions;
         let name = category_of(topic).map_err(|_| Code::InvalidTopic)?;
         let may = |verb: Verb| self.pass.may(&verb.on(Streams::Category(name.clone())));
-        let has_room = self.kafka.state().region(|region| {
-            region.format().allows(Feature::TOPICS)
-                && region.retention().topics().len() < STATES_MAX
-        });
+        let has_room =
+            self.kafka.state().region(|region| region.retention().topics().len() < STATES_MAX);
         if partitions == 0 || !has_room || !may(Verb::Declare) || !may(Verb::Append) {
             return Err(Code::UnknownTopicOrPartition);
         }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_core::Event;
-use anabranch_core::format::Feature;
 use anabranch_core::kafka::promise::{Promise, end_after};
 use anabranch_core::kafka::transaction::Transaction;
 use anabranch_core::kafka::{Code, HOLE, PROMISED_PREFIX};
@@ -115,9 +114,6 @@ impl Kafka {
         let end = end_after(stream, length, open);
         if end == length {
             return Ok(end);
-        }
-        if !self.state().region(|region| region.format().allows(Feature::PROMISED_ENDS)) {
-            return Err(AGAIN);
         }
         let promises = self.promises_of(stream);
         let count = self.length(&promises);

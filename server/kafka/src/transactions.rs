@@ -126,11 +126,7 @@ impl Session {
             .filter_map(|(stream, part)| Some((stream.clone(), part.producer?.1)))
             .collect();
         let bodies = parts.iter().map(|(_, part)| part.to_stage()).collect();
-        let request = if self.places_batches() {
-            Request::Place(sender, heads)
-        } else {
-            Request::Stage(sender, heads)
-        };
+        let request = Request::Place(sender, heads);
         match self.ask_transaction(id, request, bodies).await {
             Ok(Answer::Placed(each)) => Ok(each),
             Ok(Answer::Staged(each)) => Ok(each.into_iter().map(|one| one.map(|_| None)).collect()),

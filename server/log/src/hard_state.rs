@@ -55,8 +55,6 @@ pub(crate) struct HardStateFile {
     generation: u64,
     /// Slot that may be overwritten; the other one is synced.
     free: u64,
-    /// True if slots are written as [salted blocks](DiskFile::write_salted).
-    pub(crate) is_salted: bool,
 }
 
 /// The file as found when the log was opened.
@@ -92,7 +90,7 @@ impl HardStateFile {
         file.sync()?;
         disk.rename(&new, &path(dir))?;
         disk.sync_dir(dir)?;
-        Ok(Self { file, log, generation: 2, free: 0, is_salted: false })
+        Ok(Self { file, log, generation: 2, free: 0 })
     }
 
     /// Opens the file of an existing log.
@@ -108,7 +106,6 @@ impl HardStateFile {
             return Err(OpenError::HardStateDamaged { path });
         }
         let mut found = [None, None];
-        let mut is_salted = false;
         for (index, found) in found.iter_mut().enumerate() {
             let mut bytes = vec![0; SLOT_BYTES as usize];
             file.read_exact_at(index as u64 * SLOT_BYTES, &mut bytes).map_err(io)?;
@@ -117,7 +114,6 @@ impl HardStateFile {
                 bytes.truncate(bytes.len() - SALT_BYTES_MAX);
                 file.read_salted(index as u64 * SLOT_BYTES, &mut bytes).map_err(io)?;
                 *found = decode(&bytes);
-                is_salted |= found.is_some();
             }
         }
         if found.iter().flatten().any(|(owner, _)| *owner != log) {
@@ -135,7 +131,7 @@ impl HardStateFile {
         file.read_exact_at(index * SLOT_BYTES, &mut bytes).map_err(io)?;
         file.write_all_at(index * SLOT_BYTES, &[&bytes]).map_err(io)?;
         file.sync().map_err(io)?;
-        let file = Self { file, log, generation: slot.generation, free: 1 - index, is_salted };
+        let file = Self { file, log, generation: slot.generation, free: 1 - index };
         Ok(FoundHardState { file, slot, one_copy_lost })
     }
 
@@ -148,11 +144,7 @@ impl HardStateFile {
         self.generation += 1;
         let generation = self.generation;
         let slot = encode(self.log, &Slot { state: state.clone(), acknowledged, generation });
-        if self.is_salted {
-            self.file.write_salted(self.free * SLOT_BYTES, &slot)
-        } else {
-            self.file.write_all_at(self.free * SLOT_BYTES, &[&slot])
-        }
+        self.file.write_salted(self.free * SLOT_BYTES, &slot)
     }
 
     /// Makes durable what was written.

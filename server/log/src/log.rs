@@ -319,12 +319,6 @@ impl Log {
         self.enqueue(done, |_, done| Op::Nothing { done });
     }
 
-    /// Gives every later write of the hard state a key stream of its own, if the disk is encrypted. That lasts
-    /// beyond a restart. Release 0.2.0 cannot read such a file.
-    pub fn salt_hard_state(&self) {
-        self.shared.salts.store(true, std::sync::atomic::Ordering::Relaxed);
-    }
-
     /// Makes the commit mark durable, as far as it is written.
     pub fn sync_hard_state(&self, done: Done) {
         self.enqueue(done, |state, done| Op::Vote { vote: state.hard_state.vote.clone(), done });

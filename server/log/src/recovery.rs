@@ -109,7 +109,6 @@ pub(crate) fn open(
         files: Default::default(),
         open_segments: Default::default(),
         syncs: Default::default(),
-        salts: Default::default(),
         monotonic: Default::default(),
         disk,
     });

@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::thread::{JoinHandle, ThreadId};
 use std::time::Duration;
@@ -57,8 +56,6 @@ pub(crate) struct Shared {
     pub syncs: Durations,
     /// Clock that measures these waits. Without it, they count as 0.
     pub monotonic: OnceLock<Monotonic>,
-    /// True once the hard state is to be salted.
-    pub salts: AtomicBool,
 }
 
 /// One task of the writer.

@@ -16,7 +16,6 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anabranch_core::planted::{self, Bug};
@@ -499,7 +498,6 @@ impl Writer {
     /// Overwrites the hard state in place. Some file systems refuse even that when the disk is full.
     pub(crate) fn write_hard_state(&mut self) -> Result<(), Failed> {
         let acknowledged = Acknowledged { start: self.start, end: self.end };
-        self.hard.is_salted |= self.shared.salts.load(Ordering::Relaxed);
         self.hard.write(&self.written, acknowledged).map_err(failed_write("write the hard state"))
     }
 

@@ -25,8 +25,6 @@ use crate::replay::{
 
 /// Longest wait until a removed region that has just started has a leader.
 const LEADER_WITHIN: Duration = Duration::from_secs(10);
-/// Newest format of the first release that tells retry keys.
-const TELLS_RETRY_KEYS: Format = Format(4);
 
 /// Step of a recovery.
 #[derive(Debug)]
@@ -212,18 +210,10 @@ async fn check_permissions(
     is_dry: bool,
     tell: &dyn Fn(Step),
 ) -> Result<()> {
-    let StatusResponse { region, version, .. } = there;
+    let region = &there.region;
     let risk = "so a client that retries a recovered append would write it twice";
-    let own = there.nodes.iter().find(|node| node.node == there.node);
     let may_have_records = all(there).any(|known| known.homes > 0 || !known.groups.is_empty());
     let problem = if source.lacks_retry_keys().await? {
-        if own.is_none_or(|node| node.reads < TELLS_RETRY_KEYS.0.into()) {
-            tell(Step::Warning(format!(
-                "{region} runs release {version}, which tells no retry keys, {risk}. To keep them, start {region} \
-                 with this release before you recover its events"
-            )));
-            return Ok(());
-        }
         format!("{region} tells retry keys only to a user with the permission `operate`, {risk}")
     } else if may_have_records
         && sealed.explain_access("", Rule::ADMINISTER).await.is_ok_and(|it| !it.allowed)

@@ -68,10 +68,10 @@ pub(super) fn take_vote(reader: &mut Reader) -> Result<Vote, DecodeError> {
     Ok(OpenraftVote { leader_id: LeaderId { term, node_id }, committed })
 }
 
-/// Encodes a vote for the hard state. In a finalized log, the format is its version.
+/// Encodes a vote for the hard state. The format of the log is its version.
 pub(super) fn vote_bytes(vote: &Vote, format: Format) -> Bytes {
     let mut out = Vec::with_capacity(24);
-    out.put_byte(if format > Format::BASE { format.0 } else { VERSION });
+    out.put_byte(format.max(Format::FLOOR).0);
     put_vote(&mut out, vote);
     out.into()
 }
@@ -211,9 +211,10 @@ mod tests {
     #[test]
     fn everything_kept_on_disk_comes_back() {
         let vote = Vote { leader_id: LeaderId { term: 7, node_id: 300 }, committed: true };
-        for (format, version) in [(Format::BASE, 1), (Format(3), 3)] {
-            let bytes = vote_bytes(&vote, format);
-            assert_eq!((bytes[0], format_of_vote(&bytes)), (version, format));
+        assert_eq!(format_of_vote(&vote_bytes(&vote, Format::BASE)), Format::FLOOR);
+        for (format, version) in [(Format::BASE, 1), (Format(3), 3), (Format(6), 6)] {
+            let bytes = Bytes::from([&[version], &vote_bytes(&vote, format)[1..]].concat());
+            assert_eq!(format_of_vote(&bytes), format);
             assert_eq!(vote_from(bytes), Ok(Some(vote)));
         }
         assert_eq!(vote_from(Bytes::new()), Ok(None));

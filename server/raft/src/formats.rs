@@ -1,10 +1,8 @@
 //! Keeps older releases away from a finalized log (docs/adr/0037-upgrades.md).
 //!
-//! Release 0.2.0 passes over a command that it does not know. So it must never hold one, and only checks that it
-//! already makes can stop it. The format stands in two places that it checks: the version byte of the stored vote,
-//! and the region that an append names. Both change before the log takes the entry that finalizes.
+//! The format stands in two places that every release checks: the version byte of the stored vote, and the region that
+//! an append names. Both change before the log takes the entry that finalizes.
 
-use anabranch_core::format::Feature;
 use anabranch_core::{Command, Format};
 use anabranch_log::{Log, LogError, Record, RecordKind};
 use anabranch_proto::internal::Frame;
@@ -20,7 +18,7 @@ const BEFORE_FORMAT: &str = "/format-";
 /// Release of a node, as its last message said.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announced {
-    /// Number of the release. Empty for 0.2.0.
+    /// Number of the release.
     pub version: Bytes,
     /// Newest format that the node reads.
     pub reads: Format,
@@ -28,9 +26,9 @@ pub struct Announced {
     pub at: Instant,
 }
 
-/// Returns the highest format that an entry of the log has finalized, committed or not.
+/// Returns the highest format that an entry of the log has finalized, committed or not. It is at least the floor.
 pub(super) fn format_of(log: &Log) -> Format {
-    format_of_vote(&log.hard_state().vote)
+    format_of_vote(&log.hard_state().vote).max(Format::FLOOR)
 }
 
 /// Makes the format that these records finalize durable. Call it before the log gets them.
@@ -45,9 +43,6 @@ pub async fn note_format(log: &Log, records: &[Record]) -> Result<(), LogError> 
 
 /// Makes a format durable, unless the log has a higher one.
 pub(super) async fn raise_format(log: &Log, format: Format) -> Result<(), LogError> {
-    if format.allows(Feature::SALTED_HARD_STATE) {
-        log.salt_hard_state();
-    }
     let vote = vote_from(log.hard_state().vote).ok().flatten().unwrap_or(Vote::new(0, 0));
     outcome(|done| log.save_vote(vote_bytes(&vote, format.max(format_of(log))), done)).await?;
     // An older release would fall back on the second copy.
@@ -56,9 +51,7 @@ pub(super) async fn raise_format(log: &Log, format: Format) -> Result<(), LogErr
 
 /// Adds the format of the sender's log to a frame.
 pub(super) fn with_format(mut frame: Frame, format: Format) -> Frame {
-    if format > Format::BASE {
-        frame.region = format!("{}{BEFORE_FORMAT}{format}", frame.region);
-    }
+    frame.region = format!("{}{BEFORE_FORMAT}{format}", frame.region);
     frame
 }
 

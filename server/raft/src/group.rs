@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use anabranch_core::opaque::Opaque;
 use anabranch_base::env::Net;
 use anabranch_base::keys::{KeyError, Keys};
 use anabranch_core::format::TooNew;
+use anabranch_core::opaque::Opaque;
 use anabranch_core::{Format, ShardId};
 use anabranch_gossip::LiveTls;
 use anabranch_log::{Lack, Log, Room};

@@ -77,21 +77,11 @@ impl Identity {
         }
         self.announced.read().get(&node).cloned()
     }
-    /// Returns the nodes whose last message was of release 0.1.
-    pub fn of_first_release(&self) -> Vec<u64> {
-        let announced = self.announced.read();
-        announced.iter().filter(|(_, node)| node.reads < Format::BASE).map(|(id, _)| *id).collect()
-    }
     /// Notes the release of the node that has sent a frame.
     pub(super) fn hear(&self, frame: &Frame) {
-        // Only release 0.1 does not name its cluster.
-        let (version, reads) = if frame.reads == 0 && frame.cluster.is_empty() {
-            ("0.1.0".into(), Format(1))
-        } else {
-            let reads = Format(u8::try_from(frame.reads).unwrap_or(u8::MAX)).max(Format::BASE);
-            // A copy, so that the rest of the message is freed.
-            (Bytes::copy_from_slice(&frame.version), reads)
-        };
+        let reads = Format(u8::try_from(frame.reads).unwrap_or(u8::MAX));
+        // A copy, so that the rest of the message is freed.
+        let version = Bytes::copy_from_slice(&frame.version);
         self.announced.write().insert(frame.from, Announced { version, reads, at: Instant::now() });
     }
     /// Returns the name of the cluster.
@@ -162,8 +152,10 @@ impl Identity {
     /// The first mismatch. Such a frame must not reach Raft: a node of another region or incarnation would
     /// vote and replicate a different history.
     pub(super) fn admit(&self, frame: &Frame) -> Result<ShardId, Misdirected> {
-        // Earlier releases do not send the name of the cluster.
-        if !frame.cluster.is_empty() && frame.cluster != self.cluster {
+        if frame.reads < Format::FLOOR.0.into() {
+            return Err(Misdirected::TooOld { node: frame.from });
+        }
+        if frame.cluster != self.cluster {
             let theirs = frame.cluster.clone();
             let ours = self.cluster.clone();
             return Err(Misdirected::Cluster { theirs, ours });
@@ -199,6 +191,15 @@ impl Identity {
 /// Reason why a frame was not accepted by this node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Misdirected {
+    /// The sender does not read the oldest format in which this release writes.
+    #[error(
+        "node {node} runs a release before 0.5.0; stop all nodes, and start them with this release \
+         (docs/deploy/upgrading.md)"
+    )]
+    TooOld {
+        /// The sender.
+        node: u64,
+    },
     /// The sender belongs to another cluster.
     #[error("the sender belongs to cluster {theirs}, but this node belongs to cluster {ours}")]
     Cluster {
@@ -271,12 +272,13 @@ mod tests {
     }
 
     #[test]
-    fn the_first_release_is_known_by_the_missing_cluster() {
-        let receiver = node("eu", 1);
-        for (cluster, reads, old) in [("", 0, &[2][..]), ("prod", 0, &[]), ("", 3, &[])] {
-            receiver.hear(&Frame { from: 2, cluster: cluster.into(), reads, ..Frame::default() });
-            assert_eq!(receiver.of_first_release(), old);
-        }
+    fn a_node_that_does_not_read_the_floor_is_refused() {
+        let admit = |reads| {
+            node("eu", 2).admit(&node("eu", 1).reading(Format(reads)).frame(SHARD, 2, Bytes::new()))
+        };
+        assert_eq!(admit(0), Err(Misdirected::TooOld { node: 1 }));
+        assert_eq!(admit(4), Err(Misdirected::TooOld { node: 1 }));
+        assert_eq!(admit(5), Ok(SHARD));
     }
 
     #[test]

@@ -256,7 +256,8 @@ fn refuse(error: &Misdirected) -> Status {
     match error {
         // Not a mistake of the caller: the shard may still be opening.
         Misdirected::Shard { .. } => Status::not_found(error.to_string()),
-        Misdirected::Cluster { .. }
+        Misdirected::TooOld { .. }
+        | Misdirected::Cluster { .. }
         | Misdirected::Region { .. }
         | Misdirected::Incarnation { .. }
         | Misdirected::IncarnationLength { .. }

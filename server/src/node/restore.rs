@@ -9,7 +9,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anabranch_core::format::Feature;
 use anabranch_core::{Command, DecodeError, Incarnation, Origin, ShardId};
 use anabranch_log::archive::ArchiveOptions;
 use anabranch_log::compressed::Compressor;
@@ -140,8 +139,8 @@ pub struct Restore {
     log: Log,
     /// Incarnation that this log is going to take.
     incarnation: Option<Incarnation>,
-    /// Present once the log has a format that allows it. The plain log may be larger than the disk.
-    compressor: Option<Compressor>,
+    /// Compressor of the log, which may be larger than the disk while it is plain.
+    compressor: Compressor,
     /// Outcome of the newest write. The caller fetches more entries meanwhile.
     written: Option<oneshot::Receiver<Result<(), LogError>>>,
     claim: Claim,
@@ -192,8 +191,8 @@ impl Restore {
             storage,
             disk,
             shard,
+            compressor: Compressor::new(log.clone()),
             log,
-            compressor: None,
             written: None,
             claim,
         })
@@ -210,10 +209,10 @@ impl Restore {
     pub async fn next_shard(&mut self) -> Result<(), RestoreError> {
         self.end_log().await?;
         self.shard.0 += 1;
-        self.compressor = None;
         self.incarnation = self.scope.incarnation(&*self.seeds);
         let archive = self.claim.archive.clone();
         self.log = open_log(&self.config, &*self.storage, &self.disk, self.shard, archive)?;
+        self.compressor = Compressor::new(self.log.clone());
         Ok(())
     }
 
@@ -235,8 +234,7 @@ impl Restore {
         let filled = filling.finish().await?;
         self.check_unused(filled.nodes)?;
         self.claim.folder.record(self.shard, filled.born)?;
-        // Every format with snapshots has compressed segments.
-        self.compressor = Some(Compressor::new(self.log.clone()));
+        self.compressor = Compressor::new(self.log.clone());
         Ok(())
     }
 
@@ -254,14 +252,7 @@ impl Restore {
         }
         self.await_written().await?;
         crate::raft::restore::note_format(&self.log, &records).await?;
-        let mut formats =
-            of_kind(RecordKind::Command).filter_map(|it| Command::finalizes(&it.payload));
-        if formats.any(|format| format.allows(Feature::COMPRESSED_SEGMENTS)) {
-            self.compressor = Some(Compressor::new(self.log.clone()));
-        }
-        if let Some(compressor) = &mut self.compressor {
-            compressor.compress_all().map_err(io::Error::other)?;
-        }
+        self.compressor.compress_all().map_err(io::Error::other)?;
         let (done, written) = oneshot::channel();
         self.log.append(records, Box::new(move |result| drop(done.send(result))));
         self.written = Some(written);

@@ -51,8 +51,6 @@ const RUNS: u8 = 2;
 const SWEPT: u8 = 3;
 /// Name of the progress. A node that finds none under this name counts again.
 const FORMAT: &str = "3";
-/// Name of the progress in release 0.3.0. Its rows are read, but it cannot read later ones.
-const FORMAT_BEFORE: &str = "2";
 
 /// Offset that the next event of each partition gets.
 pub type Ends = [u64; PARTITIONS];
@@ -270,12 +268,6 @@ impl<V: View> Follower<V> {
     fn resume(&mut self, removals: u64) -> Result<bool, PassError> {
         self.share = self.offsets.states.share();
         check_life(&*self.view, &*self.offsets.states, PREFIX)?;
-        if let Some(progress) = self.offsets.states.get(&key(PROGRESS, FORMAT_BEFORE))? {
-            self.share.write(&[
-                (key(PROGRESS, FORMAT_BEFORE), None),
-                (key(PROGRESS, FORMAT), Some(progress)),
-            ])?;
-        }
         let key = key(PROGRESS, FORMAT);
         let decode = |mut reader: Reader| {
             Ok::<_, DecodeError>((
@@ -628,20 +620,6 @@ mod tests {
         assert!(taker.resume(taken.removals()).unwrap());
         assert_eq!(taker.order.position(), giver.order.position());
         check(&mut taker, "cart");
-    }
-
-    #[test]
-    fn the_progress_of_release_0_3_0_is_taken_away_from_it() {
-        let (site, states) = (&world(1, 200)[0], empty());
-        let mut before = follower(site, &states);
-        check(&mut before, "cart");
-        before.flush().unwrap();
-        let [old, new] = [FORMAT_BEFORE, FORMAT].map(|name| key(PROGRESS, name));
-        states.write(&[(old.clone(), states.get(&new).unwrap()), (new, None)]).unwrap();
-        let mut upgraded = follower(site, &states);
-        assert!(upgraded.resume(0).unwrap());
-        assert_eq!(upgraded.order.position(), before.order.position());
-        assert_eq!(states.get(&old), Ok(None));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::renames;
 use super::statement::{BadStatement, RESERVED, Statement};
 use super::value::Value;
 use crate::declared::Declare;
-use crate::format::Feature;
+use crate::format::Format;
 use crate::json::Number;
 
 /// Event type that stands for all types except [`EVENT_TYPE`] and [`rights::EVENT_TYPE`](crate::rights::EVENT_TYPE).
@@ -333,28 +333,25 @@ impl Definition {
     pub fn has_bounded_counter(&self) -> bool {
         self.fields.values().any(|kind| *kind == Kind::BoundedCounter)
     }
-    /// Returns the newest gated feature that it uses. Its JSON then names the format, as `format`.
-    pub fn needs(&self) -> Option<Feature> {
+    /// Returns the format that has brought its newest feature. Its JSON names that, as `format`. A stored definition
+    /// that does not was ignored by its release, and stays ignored.
+    fn format(&self) -> Option<Format> {
         let statements = || self.on.values().flatten();
         let sets_counter = |one: &Statement| one.sets() && self.is_counter(one.field());
-        if self.fields.values().any(|kind| *kind == Kind::Document) {
-            return Some(Feature::DOCUMENTS);
-        } else if statements().any(sets_counter) {
-            return Some(Feature::SET_COUNTERS);
-        } else if statements().any(Statement::calls_function) {
-            return Some(Feature::FUNCTIONS);
-        } else if !self.formerly.is_empty() {
-            return Some(Feature::RENAMES);
-        } else if self.refuses_bad_events {
-            return Some(Feature::STRICT_DEFINITIONS);
+        if self.fields.values().any(|kind| *kind == Kind::Document)
+            || statements().any(|one| sets_counter(one) || one.calls_function())
+            || !self.formerly.is_empty()
+            || self.refuses_bad_events
+        {
+            return Some(Format(5));
         }
         let removal_wins =
             self.fields.values().any(|kind| matches!(kind, Kind::Map(_, Wins::Removal)));
         if self.losers.is_some() || removal_wins || statements().any(Statement::multiplies_or_loops)
         {
-            return Some(Feature::AGGREGATES);
+            return Some(Format(4));
         }
-        statements().any(Statement::has_fraction).then_some(Feature::FRACTIONS)
+        statements().any(Statement::has_fraction).then_some(Format(3))
     }
     /// Returns true if the field is a `pn-counter`, or a map of them.
     pub(super) fn is_counter(&self, field: &str) -> bool {
@@ -585,8 +582,8 @@ impl Definition {
         if self.refuses_bad_events {
             json["bad_events"] = "refuse".into();
         }
-        if let Some(feature) = self.needs() {
-            json["format"] = feature.since.0.into();
+        if let Some(format) = self.format() {
+            json["format"] = format.0.into();
         }
         json
     }
@@ -611,7 +608,7 @@ impl Declare for Definition {
         self.version
     }
     fn is_marked_in(&self, payload: &Json) -> bool {
-        payload.get("format") == self.needs().map(|feature| Json::from(feature.since.0)).as_ref()
+        payload.get("format") == self.format().map(|format| Json::from(format.0)).as_ref()
     }
 }
 

@@ -307,11 +307,9 @@ impl State {
         self.place_with(definition, operation, Ids::Slots)
     }
 
-    /// Does the same as [`place`](Self::place), for a log whose format is below 4.
-    ///
-    /// # Errors
-    /// As [`place`](Self::place).
-    pub fn place_for_earlier_releases(
+    /// Does the same as [`place`](Self::place), as releases before format 4 did. Logs still hold such events.
+    #[cfg(test)]
+    fn place_for_earlier_releases(
         &self,
         definition: &Definition,
         operation: &mut Json,

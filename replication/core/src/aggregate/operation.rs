@@ -5,7 +5,6 @@ use super::list::ElementId;
 use super::value::{VALUE_BYTES, Value};
 use crate::codec::Reader;
 use crate::context::Context;
-use crate::format::Feature;
 use crate::id::RegionName;
 use crate::json::{Json, Map, Number, SUM_PLACES};
 
@@ -246,13 +245,6 @@ impl Operation {
         }
     }
 
-    /// Returns the gated feature that the operation uses, unless the definition itself needs that.
-    pub fn needs(&self, definition: &Definition) -> Option<Feature> {
-        let sets_counter =
-            matches!(self.action, Action::Set(_)) && definition.is_counter(&self.field);
-        sets_counter.then_some(Feature::SET_COUNTERS)
-    }
-
     fn to_json(&self) -> Json {
         let mut json = Map::new();
         json.insert("field".into(), self.field.clone().into());
@@ -418,12 +410,6 @@ impl Operations {
     /// [`BadOperation::Form`].
     pub fn from_json(payload: &[u8]) -> Result<Self, BadOperation> {
         Self::read(&Json::from_slice(payload).map_err(|error| bad(0, &error.to_string()))?)
-    }
-
-    /// Returns true if a payload has the patch of a document. Earlier formats cannot read any of its operations.
-    pub(crate) fn has_patch(payload: &[u8]) -> bool {
-        let is_patch = |one: &Operation| matches!(one.action, Action::Merge(_));
-        Self::from_json(payload).is_ok_and(|sent| sent.operations.iter().any(is_patch))
     }
 
     /// Reads the payload of an event of type [`rights::EVENT_TYPE`](crate::rights::EVENT_TYPE).

@@ -25,10 +25,8 @@ use crate::planted::{self, Bug};
 pub const SHOWN_PREFIX: &str = "kafka:";
 /// Largest number of members.
 pub const MEMBERS_MAX: usize = 1024;
-/// Bytes of what all members say about themselves. The whole group must fit into one event.
-const MEMBERS_BYTES: usize = 512 * 1024;
-/// The same, if that event is compressed.
-const PACKED_MEMBERS_BYTES: usize = 7 * 1024 * 1024;
+/// Bytes of what all members say about themselves. Compressed, the whole group must fit into one event.
+const MEMBERS_BYTES: usize = 7 * 1024 * 1024;
 /// Largest number of protocols of a member.
 const PROTOCOLS_MAX: usize = 16;
 /// Time-outs that a member may ask for, in milliseconds.
@@ -233,7 +231,6 @@ struct Round {
     heard: BTreeMap<String, Duration>,
     joined: BTreeMap<String, Member>,
     is_changed: bool,
-    is_packed: bool,
 }
 
 impl Group {
@@ -291,11 +288,6 @@ impl Group {
     /// Returns true if the group must be stored, and forgets that.
     pub fn take_change(&mut self) -> bool {
         std::mem::take(&mut self.round.is_changed)
-    }
-
-    /// Gives the members more room, because the caller compresses the group.
-    pub fn expect_packing(&mut self) {
-        self.round.is_packed = true;
     }
 
     /// Takes the group over from a home that was not asked. No generation of that home gets its number a second time. The next
@@ -479,7 +471,6 @@ impl Group {
     fn check_join(&self, id: &str, kind: &str, member: &Member) -> Result<(), Code> {
         let others = || self.everyone().filter(|(other, _)| *other != id).map(|(_, member)| member);
         let is_other_kind = others().next().is_some() && kind != self.kind;
-        let room = if self.round.is_packed { PACKED_MEMBERS_BYTES } else { MEMBERS_BYTES };
         if !SESSION_MS.contains(&member.session_ms) {
             Err(Code::InvalidSessionTimeout)
         } else if kind.is_empty()
@@ -489,7 +480,7 @@ impl Group {
         {
             Err(Code::InconsistentGroupProtocol)
         } else if others().count() >= MEMBERS_MAX
-            || others().chain([member]).map(Member::bytes).sum::<usize>() > room
+            || others().chain([member]).map(Member::bytes).sum::<usize>() > MEMBERS_BYTES
         {
             Err(Code::GroupMaxSizeReached)
         } else {

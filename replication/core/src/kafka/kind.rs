@@ -8,7 +8,6 @@ use super::{
     PARTITION_ADDED, PARTITIONS_MAX, Shape, has_topic, partition_stream, topic_of, topic_stream,
 };
 use crate::event::{Event, category};
-use crate::format::Feature;
 use crate::prepared::PREPARED;
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
@@ -19,8 +18,6 @@ use crate::topic::Topic;
 pub const DECLARED: &str = "$kafka.category";
 /// Category of the streams that say that a home was declared only because a client created a topic.
 pub const HOMED: &str = "$kafka.homed";
-/// Largest number of partitions that release 0.2.0 counts.
-const PARTITIONS_OF_BASE: u32 = 256;
 
 /// Returns the stream that declares a category topic.
 pub fn declaring_stream(category: &str) -> String {
@@ -42,11 +39,6 @@ pub fn read_declaration<'a>(stream: &'a str, payload: &[u8]) -> Option<(&'a str,
 /// Returns the event that says that the home of a category serves only its log topic.
 pub fn homed_for_topic(category: &str) -> Event {
     Event::bare(format!("{HOMED}-{category}"), "HomedForTopic", Bytes::new())
-}
-
-/// Returns the largest number of partitions that the format of the log allows.
-pub fn partitions_max(region: &Region) -> u32 {
-    if region.format().allows(Feature::TOPICS) { PARTITIONS_MAX } else { PARTITIONS_OF_BASE }
 }
 
 /// Returns the number of partitions, if the category is a log topic.
@@ -145,16 +137,6 @@ pub(crate) fn forbids(
             "{stream} counts the partitions of a log topic, so it takes no other event and no deletion"
         );
         return Some(Refusal::NotNow(Invalid::new("events.stream", problem, 0, 0)));
-    }
-    let events = &submission.request.events;
-    if let Some(first) = events.first().filter(|one| adds_partition(&one.stream, &one.kind))
-        && !region.format().allows(Feature::TOPICS)
-        && region.homes().ruling(category(&first.stream)).is_some()
-    {
-        let added = events.iter().filter(|one| one.stream == first.stream).count() as u64;
-        if length(&first.stream) + added > PARTITIONS_OF_BASE.into() {
-            return Some(Feature::TOPICS.refusal("partitions", &[]));
-        }
     }
     let (stream, partitions) = stray(region, submission, length)?;
     let name = category(stream);

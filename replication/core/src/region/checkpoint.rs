@@ -7,9 +7,9 @@
 use bytes::Bytes;
 
 use super::finality::Final;
-use super::requests::{Requests, StreamKey};
+use super::requests::Requests;
 use super::signatures::Signatures;
-use super::streams::{Listing, Streams};
+use super::streams::{Listing, StoredHead, Streams};
 use super::versions::Versions;
 use super::{Identity, OriginHead, Region};
 use crate::atlas::access::{self, Access};
@@ -24,21 +24,15 @@ use crate::format::Format;
 use crate::groups::Groups;
 use crate::id::{Incarnation, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
-use crate::prepared::holds_copies;
 use crate::residency::Rules;
 use crate::retention::Retention;
 use crate::rights::Rights;
 use crate::stamp::Stamp;
 
-/// Version for a log that is finalized, or whose heads are apart.
+/// Version of the encoding. The base of every snapshot has it too, so a later one must be read beside it.
 const VERSION: u8 = 11;
-/// Version for other logs, which release 0.2.0 reads after a roll-back.
-/// Earlier ones lack groups, retention or the rights of other regions, so they are not read.
-const NUMBERED: u8 = 9;
-/// Version with the format of the log, and then all of [`NUMBERED`]. It is only read.
-const FINALIZED: u8 = 10;
 
-/// Flags of the optional parts, in [`VERSION`].
+/// Flags of the optional parts.
 const HAS_ACCESS: u8 = 1;
 const HAS_RESIDENCY: u8 = 2;
 const HAS_MARKED_RIGHTS: u8 = 4;
@@ -54,10 +48,8 @@ pub struct Snapshot {
     streams: Listing,
     are_apart: bool,
     after_streams: Vec<u8>,
-    /// Offsets of the keys of streams in `after_streams`, if the version is [`NUMBERED`].
-    numbered: Option<Vec<usize>>,
     retention: Retention,
-    /// Part that is there if the log has the stream of access. An older checkpoint of such a log lacks it, and is not read.
+    /// Part that is there if the log has the stream of access.
     access: Option<Access>,
     residency: Option<Rules>,
     marked_rights: Option<Vec<u8>>,
@@ -75,29 +67,19 @@ impl Snapshot {
         let mut parts: Vec<Bytes> = Vec::new();
         let mut part = self.before_streams;
         let table = self.streams.whole_table().filter(|_| !self.are_apart);
-        let rows = || table.into_iter().flat_map(|rows| rows.iter());
-        for (stream, head) in rows() {
+        for (stream, head) in table.into_iter().flat_map(|rows| rows.iter()) {
             if part.len() >= PART_BYTES {
                 let next = Vec::with_capacity(PART_BYTES + PART_BYTES / 16);
                 parts.push(std::mem::replace(&mut part, next).into());
             }
             part.put_slice_with_len(stream.as_bytes());
-            match self.numbered {
-                Some(_) => head.encode_without_first(&mut part),
-                None => head.encode(&mut part),
-            }
-        }
-        if let Some(keys) = self.numbered.as_ref().filter(|keys| !keys.is_empty()) {
-            self.after_streams =
-                Requests::number_streams(&self.after_streams, keys, rows().map(|(name, _)| name));
+            head.encode(&mut part);
         }
         self.retention.encode(&mut self.after_streams);
-        if self.numbered.is_none() {
-            let access = self.access.as_ref().map_or(0, |_| HAS_ACCESS);
-            let residency = self.residency.as_ref().map_or(0, |_| HAS_RESIDENCY);
-            let rights = self.marked_rights.as_ref().map_or(0, |_| HAS_MARKED_RIGHTS);
-            self.after_streams.put_byte(access | residency | rights);
-        }
+        let access = self.access.as_ref().map_or(0, |_| HAS_ACCESS);
+        let residency = self.residency.as_ref().map_or(0, |_| HAS_RESIDENCY);
+        let rights = self.marked_rights.as_ref().map_or(0, |_| HAS_MARKED_RIGHTS);
+        self.after_streams.put_byte(access | residency | rights);
         self.access.iter().for_each(|access| access.encode(&mut self.after_streams));
         self.residency.iter().for_each(|rules| rules.encode(&mut self.after_streams));
         self.marked_rights.iter().for_each(|rights| self.after_streams.put(rights));
@@ -122,31 +104,20 @@ impl Region {
 
     fn snapshot_with(&self, streams: Listing, are_apart: bool) -> Snapshot {
         let mut before_streams = Vec::with_capacity(4096);
-        // A rule can come from another region before this log is finalized.
         let residency = (!self.residency.is_empty()).then(|| self.residency.clone());
         let marked_rights = self.rights.encode_marked();
-        let is_numbered = self.format == Format::BASE
-            && !are_apart
-            && residency.is_none()
-            && marked_rights.is_none();
-        if is_numbered {
-            before_streams.put_byte(NUMBERED);
-        } else {
-            before_streams.put(&[VERSION, self.format.0]);
-        }
+        before_streams.put(&[VERSION, self.format.0]);
         self.encode_identity(&mut before_streams);
         before_streams.put_u64(self.position);
         before_streams.put_u64(self.last_stamp.0);
         self.encode_origins(&mut before_streams);
-        if !is_numbered {
-            before_streams.put_byte(are_apart.into());
-        }
+        before_streams.put_byte(are_apart.into());
         before_streams.put_varint(self.streams.len());
         if are_apart {
             self.buckets.encode(&mut before_streams);
         }
         let mut after_streams = Vec::with_capacity(4096);
-        let keys = self.requests.encode(&mut after_streams);
+        self.requests.encode(&mut after_streams);
         self.homes.encode(&mut after_streams);
         self.rights.encode(&mut after_streams);
         self.versions.encode(&mut after_streams);
@@ -172,7 +143,6 @@ impl Region {
             streams,
             are_apart,
             after_streams,
-            numbered: is_numbered.then_some(keys),
             retention: self.retention.clone(),
             access: has_access.then(|| self.access.clone()),
             residency,
@@ -194,19 +164,17 @@ impl Region {
     pub fn decode_checkpoint(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let version = reader.byte("checkpoint version")?;
-        if !(NUMBERED..=VERSION).contains(&version) {
+        if version != VERSION {
             return Err(DecodeError::Invalid { what: "checkpoint version", value: version.into() });
         }
         let mut region = Self::new();
-        if version >= FINALIZED {
-            region.format = Format(reader.byte("format")?);
-        }
+        region.format = Format(reader.byte("format")?);
         region.decode_identity(&mut reader)?;
         region.position = reader.u64("position")?;
         region.last_stamp = Stamp(reader.u64("last stamp")?);
         region.decode_origins(&mut reader)?;
-        let numbered = region.decode_streams(&mut reader, version)?;
-        region.requests = Requests::decode(&mut reader, numbered.as_deref())?;
+        region.decode_streams(&mut reader)?;
+        region.requests = Requests::decode(&mut reader)?;
         region.homes = Homes::decode(&mut reader)?;
         region.rights = Rights::decode(&mut reader)?;
         region.versions = Versions::decode(&mut reader)?;
@@ -227,23 +195,7 @@ impl Region {
         });
         region.final_earlier = earlier.collect::<Result<Vec<_>, DecodeError>>()?.into();
         region.retention = Retention::decode(&mut reader)?;
-        if version < VERSION
-            && region.retention.deleted().copies().is_empty()
-            && region
-                .listing()
-                .whole_table()
-                .is_some_and(|rows| rows.iter().any(|(name, _)| holds_copies(name)))
-        {
-            // Only the log tells which transactions are open.
-            return Err(DecodeError::Invalid {
-                what: "version of a checkpoint with transactions",
-                value: version.into(),
-            });
-        }
-        let parts = match version {
-            VERSION => reader.byte("optional parts")?,
-            _ => region.stream(access::STREAM).map_or(0, |_| HAS_ACCESS),
-        };
+        let parts = reader.byte("optional parts")?;
         if parts & HAS_ACCESS != 0 {
             region.access = Access::decode(&mut reader)?;
         }
@@ -316,23 +268,16 @@ impl Region {
         Ok(())
     }
 
-    /// Reads the streams. Returns their keys if this version refers to streams by number.
-    fn decode_streams(
-        &mut self,
-        reader: &mut Reader,
-        version: u8,
-    ) -> Result<Option<Vec<StreamKey>>, DecodeError> {
-        let is_current = version == VERSION;
-        if is_current && reader.byte("place of the heads")? > 0 {
+    fn decode_streams(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        if reader.byte("place of the heads")? > 0 {
             self.streams = Streams::spilled(reader.varint("streams")?, self.position);
             self.buckets = Buckets::decode(reader)?;
-            return Ok(None);
+        } else {
+            let add = |stream: &str, stored: &StoredHead| {
+                self.buckets.add(stream, stored.head.fingerprint)
+            };
+            self.streams = Streams::decode(reader, add)?;
         }
-        let mut numbered = (!is_current).then(Vec::new);
-        self.streams = Streams::decode(reader, is_current, |stream, stored| {
-            self.buckets.add(stream, stored.head.fingerprint);
-            numbered.iter_mut().for_each(|keys| keys.push(StreamKey::of(stream)));
-        })?;
-        Ok(numbered)
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@
 //! installation never takes it (docs/adr/0025-backups.md).
 //!
 //! Lost events may have stood between those that were not final in the backup. So the vote names these. It does so in its
-//! reason, which release 0.2.0 keeps in its checkpoints; a new field would be dropped there.
+//! reason.
 
 use super::Region;
 use crate::atlas::members::{Ballot, Change, Decided, Vote};

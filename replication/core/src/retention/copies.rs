@@ -18,7 +18,7 @@ use crate::bundle::Bundle;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::{EventRef, category};
-use crate::format::{Feature, Format};
+use crate::format::Format;
 use crate::id::{Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::prepared::{self, ABORTED, COMMITTED, STAGED_PREFIX, TRANSACTION_PREFIX, is_copy};
@@ -122,7 +122,8 @@ impl Copies {
     }
 
     pub(super) fn follow(&mut self, format: Format) {
-        self.may_be_spent = !self.is_empty() && format.allows(Feature::SPENT_COPIES);
+        // Old logs are applied again, and their copies must last as long as they did then.
+        self.may_be_spent = !self.is_empty() && format > Format::BASE;
     }
 
     /// Returns scopes that have all spent copies beyond `cut`, each with the two cuts between which they lie.

@@ -5,12 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::overlay::{OnItsWay, Overlay};
 use super::{Draft, Expected, Sequencer, Submission};
-use crate::aggregate::{self, Definition, Operations};
 use crate::claim;
 use crate::class::{self, Change, ClassRefused, Declared, Entry, Home, Lookup};
-use crate::declared::Declare;
 use crate::event::{Event, Request, category};
-use crate::format::Feature;
 use crate::groups::Record;
 use crate::id::{Dot, RegionName, ShardId};
 use crate::kafka;
@@ -218,7 +215,6 @@ impl Sequencer {
             .or_else(|| self.check_timers(region, submission).err())
             .or_else(|| self.check_retention(region, submission).err())
             .or_else(|| self.short(region, submission))
-            .or_else(|| too_new(region, submission))
             .or_else(|| leap(region, submission))
     }
 
@@ -477,26 +473,6 @@ impl Sequencer {
             }
         }
     }
-}
-
-/// Refuses an event that uses a feature which the log's format lacks.
-fn too_new(region: &Region, submission: &Submission) -> Option<Refusal> {
-    let needs = |event: &Event| match &*event.kind {
-        Definition::EVENT_TYPE => {
-            Definition::read(&event.stream, &event.kind, &event.payload).ok()?.needs()
-        }
-        aggregate::EVENT_TYPE | aggregate::RIGHTS_TYPE
-            if !region.format().allows(Feature::DOCUMENTS) =>
-        {
-            Operations::has_patch(&event.payload).then_some(Feature::DOCUMENTS)
-        }
-        _ => None,
-    };
-    let events = submission.request.events.iter();
-    events
-        .filter_map(needs)
-        .find(|feature| !region.format().allows(*feature))
-        .map(|feature| feature.refusal("events", &[]))
 }
 
 /// Refuses a declaration that skips a version.

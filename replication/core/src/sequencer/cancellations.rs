@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use super::Sequencer;
 use crate::event::{Event, Request};
-use crate::format::Feature;
 use crate::limits::Limits;
 use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal};
@@ -32,9 +31,6 @@ impl Sequencer {
         for event in &mut request.events {
             let Some((stream, ANY)) = timer::parts(&event.stream) else { continue };
             let Some(id) = event.metadata.remove(CANCEL_KEY) else { continue };
-            if !region.format().allows(Feature::ANY_TIMERS) {
-                return Err(Feature::ANY_TIMERS.refusal("events", &[]));
-            }
             let named = if id == ANY {
                 self.timers_of(region, stream, &mut searched)?
             } else {

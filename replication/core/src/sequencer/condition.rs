@@ -11,7 +11,6 @@ use super::admit::{Predicted, not_held_by_all};
 use super::terms::Unsearched;
 use super::{Draft, Sequencer, Submission};
 use crate::class::{Declared, Home, Lookup};
-use crate::format::Feature;
 use crate::groups;
 use crate::planted::{self, Bug};
 use crate::query::{CONDITION_KEY, Condition, Within};
@@ -71,9 +70,7 @@ impl Sequencer {
             && !is_strict
             && !planted::is(Bug::ConditionNotStored)
         {
-            first
-                .metadata
-                .insert(CONDITION_KEY.to_owned(), condition.stored(region.format()).text());
+            first.metadata.insert(CONDITION_KEY.to_owned(), condition.stored().text());
         }
         Ok(())
     }
@@ -104,9 +101,6 @@ impl Sequencer {
         condition: &Condition,
         draft: &mut Draft,
     ) -> Result<bool, Refusal> {
-        if !region.format().allows(Feature::CONDITIONS) {
-            return Err(Feature::CONDITIONS.refusal("expectations", &[]));
-        }
         let within = &condition.within;
         // There may be many homes to look at, so the appends of one command share that work.
         let keeps_homes = draft.way.categories.is_empty() && draft.way.moved.is_empty();

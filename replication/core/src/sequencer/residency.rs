@@ -6,7 +6,6 @@ use crate::aggregate::{Action, Operation, Operations};
 use crate::class::Change;
 use crate::conflict::{RESOLVED, Resolution};
 use crate::event::{Event, Holders, SaltSeed};
-use crate::format::Feature;
 use crate::id::{RegionName, ShardId};
 use crate::kafka::STAGED_STREAM;
 use crate::kafka::kind::adds_partition;
@@ -160,9 +159,6 @@ impl Sequencer {
         region: &Region,
         submission: &Submission,
     ) -> Result<(), Refusal> {
-        if !region.format().allows(Feature::RESIDENCY) {
-            return Err(Feature::RESIDENCY.refusal("events", &[]));
-        }
         let [Event { stream, kind, payload, .. }] = &*submission.request.events else {
             let problem = "change a residency rule; send that event alone";
             return Err(Invalid::new("events", problem, 0, 0).into());

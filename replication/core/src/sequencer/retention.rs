@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::{Sequencer, Submission};
 use crate::declared::Declare;
 use crate::event::Event;
-use crate::format::Feature;
 use crate::kafka::PARTITIONS_MAX;
 use crate::kafka::kind::log_partitions;
 use crate::planted::{self, Bug};
@@ -91,15 +90,7 @@ fn refuse(problem: String) -> Result<(), Refusal> {
 }
 
 fn check_topic(region: &Region, category: &str, event: &Event) -> Result<(), Refusal> {
-    if !region.format().allows(Feature::TOPICS) {
-        return Err(Feature::TOPICS.refusal("events", &[]));
-    }
     let topic = topic::Topic::read(&event.payload)?;
-    if topic.configs.contains_key(topic::MIN_REGIONS)
-        && !region.format().allows(Feature::TOPIC_REGIONS)
-    {
-        return Err(Feature::TOPIC_REGIONS.refusal("events", &[]));
-    }
     if topic.announced > PARTITIONS_MAX {
         return refuse(format!("a topic has at most {PARTITIONS_MAX} partitions"));
     }
@@ -144,11 +135,6 @@ fn check_record(
     let rules = region.retention().rules();
     match Record::read(stream, kind, payload)? {
         Record::Rule(_, policy) if !policy.has_limit() => Ok(()),
-        Record::Rule(_, policy)
-            if policy.max_idle_ms.is_some() && !region.format().allows(Feature::EXPIRY) =>
-        {
-            Err(Feature::EXPIRY.refusal("events", &[]))
-        }
         record
             if region.has_aggregates(record.scope().category())
                 && !is_of_expiry(region, &record) =>
@@ -164,9 +150,6 @@ fn check_record(
             refuse(format!(
                 "at most {RULES_MAX} retention policies are allowed; set one for a whole category instead"
             ))
-        }
-        Record::Compacted { .. } if !region.format().allows(Feature::TOPICS) => {
-            Err(Feature::TOPICS.refusal("events", &[]))
         }
         Record::Compacted { scope, .. } if log_partitions(region, scope.category()).is_none() => {
             refuse(format!("{scope} is not a partition of a log topic"))

@@ -6,7 +6,6 @@ use super::admit::{Predicted, not_held_by_all};
 use super::{Expectation, Expected, Sequencer, Submission};
 use crate::class::{Home, Lookup};
 use crate::event::{Event, Request, category};
-use crate::format::Feature;
 use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal, TimerState, WrongRevision};
 use crate::region::Region;
@@ -46,9 +45,6 @@ impl Sequencer {
     ) -> Result<(), Refusal> {
         let homes = Predicted { overlay: &self.overlay, region };
         for (record, stream) in records(&submission.request) {
-            if !region.format().allows(Feature::TIMERS) {
-                return Err(Feature::TIMERS.refusal("events", &[]));
-            }
             let is_new = record.kind == SCHEDULED;
             if is_new && self.is_tombstoned(region, stream) {
                 return Err(Refusal::Tombstoned { stream: stream.to_owned() });

@@ -7,7 +7,6 @@ use anabranch_core::{Bundle, Format, Origin, RegionName, ShardId};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, SendStream};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -26,7 +25,7 @@ use crate::plan::Assignment;
 use crate::session::SessionError;
 use crate::session::puller::{Action, BLOCKS_HELD_MAX, Input, Puller};
 use crate::session::pulse::{LOOK_EVERY, Pulse, Received};
-use crate::tls::{ALPN_VOTES, region_server_name};
+use crate::tls::region_server_name;
 use crate::traits::{OfferError, Sink};
 
 /// Time after which the next address is tried, too, if an address has not answered.
@@ -376,7 +375,7 @@ impl<'a> Session<'a> {
                 let tuning = &self.link.shared.config.tuning;
                 self.line = Some(shard.lines.open(region, self.connection, tuning));
                 let address = self.connection.remote_address();
-                self.link.board().up(region, &hello, address, counts_votes(self.connection));
+                self.link.board().up(region, &hello, address);
                 self.connected = true;
                 self.tell_format().await?;
                 self.adjust_wants()?;
@@ -432,13 +431,6 @@ impl<'a> Session<'a> {
         report.digests.retain(|digest| link.sink.offer_digest(region, digest.clone()));
         link.board().report(region, &report, &measured);
     }
-}
-
-/// Returns true if the other node counts votes about the members.
-fn counts_votes(connection: &Connection) -> bool {
-    let handshake =
-        connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
-    handshake.and_then(|data| data.protocol).is_some_and(|protocol| protocol == ALPN_VOTES)
 }
 
 /// Waits for the result of an attempt to connect. Waits for ever if there is none.

@@ -53,8 +53,6 @@ pub struct LinkStatus {
     pub life: Option<Origin>,
     /// Format of that log.
     pub format: Format,
-    /// True if that node counts votes about the members. Earlier versions do not.
-    pub counts_votes: bool,
     /// Events that the region last said it holds.
     pub holds: Context,
     /// Newest digest of the region, heard directly or from a neighbour.
@@ -85,7 +83,6 @@ struct Info {
     address: Option<SocketAddr>,
     life: Option<Origin>,
     format: Format,
-    counts_votes: bool,
     digest: Option<Digest>,
     rtt: Option<Duration>,
     clock_offset_ms: Option<i64>,
@@ -166,13 +163,7 @@ impl Board {
         state.assignment.clone()
     }
 
-    pub(super) fn up(
-        &self,
-        region: &RegionName,
-        hello: &Hello,
-        address: SocketAddr,
-        counts_votes: bool,
-    ) {
+    pub(super) fn up(&self, region: &RegionName, hello: &Hello, address: SocketAddr) {
         self.with(region, |plan, info| {
             plan.up(now(), region, hello.origin.clone());
             // The region may have begun anew, with lower stamps.
@@ -184,7 +175,6 @@ impl Board {
             info.heard_at = Some(now());
             info.node = Some(hello.node);
             info.address = Some(address);
-            info.counts_votes = counts_votes;
             info.sessions += 1;
         });
         self.stirred.notify_one();
@@ -262,7 +252,6 @@ impl State {
             address: info.address,
             life: info.life.clone(),
             format: info.format,
-            counts_votes: info.counts_votes,
             holds,
             digest: info.digest.clone(),
             rtt: info.rtt,

@@ -20,8 +20,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anabranch_core::opaque::Opaque;
 use anabranch_core::errors::causes;
+use anabranch_core::opaque::Opaque;
 use anabranch_core::{RegionName, ShardId};
 use bytes::Bytes;
 use quinn::{AsyncUdpSocket, ConnectionError, Endpoint, Runtime, TokioRuntime, VarInt};

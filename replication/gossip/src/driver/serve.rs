@@ -4,7 +4,6 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use anabranch_core::format::Feature;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Bundle, Format, Origin, RegionName, Seq};
 use quinn::{Connection, Incoming, SendStream};
@@ -15,7 +14,7 @@ use super::answer::{self, Answering};
 use super::stream::FrameReader;
 use super::{LinkError, Shared, now, timing, until};
 use crate::block::Block;
-use crate::config::{Compression, PeerRegion, ReadOn};
+use crate::config::{PeerRegion, ReadOn};
 use crate::frame::{Frame, FrameWriter, Report};
 use crate::session::SessionError;
 use crate::session::server::{Action, BLOCKS_UNDER_WAY, Input, ReadRequest, Server};
@@ -195,8 +194,9 @@ impl<'a> Session<'a> {
     /// Carries out all decisions. Gathers frames, so that many small bundles need one write. A write
     /// waits while the other side does not read; this is the back-pressure.
     async fn carry_out(&mut self) -> Result<(), LinkError> {
-        if let Some(compression) = self.packing() {
-            self.unsent.pack(compression);
+        // The frames of the greeting are plain.
+        if self.server.their_format() >= Format::FLOOR {
+            self.unsent.pack(self.shared.config.tuning.compression);
         }
         while let Some(action) = self.server.poll_action() {
             match action {
@@ -218,12 +218,6 @@ impl<'a> Session<'a> {
             self.unsent.push(&Frame::Format(self.told));
         }
         self.write().await
-    }
-
-    /// Returns the compression, if the other side reads packs.
-    fn packing(&self) -> Option<Compression> {
-        let reads_packs = self.server.their_format().allows(Feature::PACKED_FRAMES);
-        reads_packs.then_some(self.shared.config.tuning.compression)
     }
 
     async fn write(&mut self) -> Result<(), LinkError> {
@@ -265,7 +259,7 @@ impl<'a> Session<'a> {
     async fn send_block(&mut self, number: u64, block: Block) -> Result<(), LinkError> {
         let mut stream = self.connection.open_uni().await?;
         let done = self.block_done.0.clone();
-        let compression = self.packing().unwrap_or(Compression::Shared);
+        let compression = self.shared.config.tuning.compression;
         self.blocks.spawn(async move {
             let written = stream.write_all(&block.encode(compression)).await;
             // `stopped` returns once the other side's transport has acknowledged everything. An error

@@ -8,7 +8,6 @@ use anabranch_core::aggregate::{
 };
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::event::{ProducerTag, category};
-use anabranch_core::format::Feature;
 use anabranch_core::json::{Json, Unfit, vet};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, EventId, ProducerId, RegionName, rights};
@@ -165,15 +164,10 @@ impl Api {
         let mut sent = parse(&request.operations)?;
         let former_names = Vec::from_iter(sent.iter_mut().map(|json| rename(json, &definition)));
         let mut is_placed = sent.iter().any(|json| does(json) == "spread");
-        if sent.iter().any(|json| matches!(does(json), "move" | "update")) {
-            self.require(Feature::AGGREGATES, "operations").await?;
-        }
-        let has_slots = shard.state().region(Region::format).allows(Feature::AGGREGATES);
-        if sent.iter().any(|json| needs_list(json, &definition, has_slots)) {
+        if sent.iter().any(|json| needs_list(json, &definition)) {
             let sent_so = Arc::new(sent);
-            let place = move |served: &Definition, state: &State| {
-                place_all(&sent_so, served, state, has_slots)
-            };
+            let place =
+                move |served: &Definition, state: &State| place_all(&sent_so, served, state);
             let within = (deadline, &*pass.account);
             let placed =
                 aggregates.with_lists(&stream, &definition, observed.as_ref(), within, place);
@@ -183,23 +177,15 @@ impl Api {
         }
         let holders = || shard.state().region(|region| holders_of_rights(region, &stream));
         let mut operations = Vec::with_capacity(sent.len());
-        let mut needed = None;
         for (nth, (json, former)) in sent.into_iter().zip(former_names).enumerate() {
             for one in read(json, &definition, holders).map_err(|problem| wrong(nth, &problem))? {
-                needed = needed.or(one.needs(&definition));
                 // A retry of an attempt from before the rename must give the same event.
                 operations.push(Operation { field: former.clone().unwrap_or(one.field), ..one });
             }
         }
         check_count(operations.len())?;
-        if let Some(feature) = needed {
-            self.require(feature, "operations").await?;
-        }
-        let of_rights = operations.iter().filter(|one| one.action.is_about_rights()).count();
-        if (1..operations.len()).contains(&of_rights) {
-            self.require(Feature::AGGREGATES, "operations").await?;
-        }
-        let r#type = if of_rights > 0 { rights::EVENT_TYPE } else { EVENT_TYPE }.to_owned();
+        let is_of_rights = operations.iter().any(|one| one.action.is_about_rights());
+        let r#type = if is_of_rights { rights::EVENT_TYPE } else { EVENT_TYPE }.to_owned();
         let mut payload = Operations { operations, observed }.to_members();
         payload.extend(is_placed.then(|| (ASKED.into(), hash_of(request).into())));
         let payload = Json::Object(payload).to_string().into();
@@ -265,26 +251,16 @@ fn does(operation: &Json) -> &str {
 }
 
 /// Returns true if the operation names a place that only the list itself can tell.
-fn needs_list(operation: &Json, definition: &Definition, has_slots: bool) -> bool {
-    let has = |name: &str| operation.get(name).is_some();
+fn needs_list(operation: &Json, definition: &Definition) -> bool {
     let kind = operation.get("field").and_then(|field| definition.fields.get(field.as_str()?));
-    let needs_place = match does(operation) {
-        "insert" => has_slots || !(has("after") || has("before")),
-        other => matches!(other, "move" | "update"),
-    };
-    kind.is_some_and(Kind::is_list) && (needs_place || has("at"))
+    let needs_place = matches!(does(operation), "insert" | "move" | "update");
+    kind.is_some_and(Kind::is_list) && (needs_place || operation.get("at").is_some())
 }
 
-fn place_all(
-    sent: &[Json],
-    definition: &Definition,
-    state: &State,
-    has_slots: bool,
-) -> Result<Vec<Json>, Status> {
-    let place = if has_slots { State::place } else { State::place_for_earlier_releases };
+fn place_all(sent: &[Json], definition: &Definition, state: &State) -> Result<Vec<Json>, Status> {
     let mut placed = sent.to_vec();
     for (nth, operation) in placed.iter_mut().enumerate() {
-        place(state, definition, operation).map_err(|problem| wrong(nth, &problem))?;
+        state.place(definition, operation).map_err(|problem| wrong(nth, &problem))?;
     }
     Ok(placed)
 }

@@ -1,19 +1,16 @@
-//! Finalizes an upgrade, and refuses new features until then (docs/deploy/upgrading.md).
+//! Finalizes an upgrade (docs/deploy/upgrading.md).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anabranch_core::atlas::members::Status as Part;
-use anabranch_core::format::Feature;
 use anabranch_core::{Region, ShardId};
 use anabranch_engine::gateway::forward::{passed_on, was_forwarded};
 use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
 use anabranch_proto::Message;
-use anabranch_proto::convert::refusal_status;
-use anabranch_proto::v1::upgrade_response::Node;
 use anabranch_proto::v1::{StatusRequest, StatusResponse, UpgradeRequest, UpgradeResponse};
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
@@ -27,29 +24,10 @@ use crate::refusal::{not_leader, unknown};
 const HEARD_WITHIN: Duration = Duration::from_secs(3);
 /// Time that a leader has to tell its status.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// Time that a request waits for its format. This node may be a moment behind, or the installation just born.
-const FORMAT_WITHIN: Duration = Duration::from_secs(2);
 /// Pause between two surveys.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
 impl Api {
-    /// Refuses a request whose `field` uses a feature, unless all shards allow it.
-    ///
-    /// The sequencer's check is not enough: the leader may run an older release.
-    pub(crate) async fn require(&self, feature: Feature, field: &str) -> Result<(), Status> {
-        for shard in self.gateway.shards().iter() {
-            let allows = || shard.state().region(Region::format).allows(feature);
-            let mut applied = shard.state().applied();
-            let waiting = async { while !allows() && applied.changed().await.is_ok() {} };
-            let _ = timeout(FORMAT_WITHIN, waiting).await;
-            if !allows() {
-                let obstacles = self.upgrade_status().await.obstacles;
-                return Err(refusal_status(feature.refusal(field, &obstacles)));
-            }
-        }
-        Ok(())
-    }
-
     pub(super) async fn upgrade_status(&self) -> UpgradeResponse {
         self.survey(HEARD_WITHIN).await
     }
@@ -73,13 +51,7 @@ impl Api {
             let status = self.call_in(&region, STATUS, request, ANSWER_WITHIN).await;
             (region, status.and_then(decoded::<StatusResponse>))
         }));
-        let own = Node {
-            region: identity.region().to_string(),
-            node: identity.node().0,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            reads: identity.reads().0.into(),
-        };
-        sum_up(&answers.await, &own, heard_within)
+        sum_up(&answers.await, identity.reads(), heard_within)
     }
 
     /// Finalizes the first shard at its leader, and waits until all shards and regions have followed.
@@ -93,8 +65,6 @@ impl Api {
         let shard = self.gateway.shards().get(ShardId(0))?;
         let leadership = shard.raft().leadership();
         if let Some(address) = other_leader(shard).filter(|_| !was_forwarded(call)) {
-            // An older leader does not know the call, so it could not say what is wrong.
-            self.check_all_nodes().await?;
             let left = within.saturating_sub(began.elapsed());
             let request = passed_on(UpgradeRequest { finalize: true }, left);
             let ask = Ask::once("/anabranch.v1.Cluster/Upgrade", request);

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anabranch_core::format::Feature;
 use anabranch_core::groups::{DELAY_MAX, Outcome, Receipt};
 use anabranch_core::{Context, SessionToken};
 use anabranch_engine::gateway::validate::at_most;
@@ -30,9 +29,6 @@ impl Api {
     ) -> Result<v1::SettleResponse, Status> {
         let v1::SettleRequest { group, settlements, session_token } = request;
         let by_delay = read(settlements)?;
-        if by_delay.keys().any(|delay_ms| *delay_ms > 0) {
-            self.require(Feature::RETRY_DELAYS, DELAY).await?;
-        }
         // The first shard refuses the receipts that no shard has handed out.
         let shards = self.gateway.shards();
         let mut parts = Vec::new();

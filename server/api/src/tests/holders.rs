@@ -11,18 +11,9 @@ use anabranch_proto::v1::residency_server::Residency;
 use tonic::{Request, Status};
 
 use super::carried::{ASIA, EU, US, World, region};
-use super::queries::finalize;
 use super::{append_of, event, expect};
 
 impl World {
-    async fn finalized() -> Self {
-        let world = Self::start().await;
-        for cluster in &world.regions {
-            finalize(cluster).await;
-        }
-        world
-    }
-
     async fn until_all(&self, is: impl Fn(&Region) -> bool) {
         let shards = || self.regions.iter().flat_map(|cluster| &cluster.shards);
         self.until("all nodes get there", || shards().all(|shard| shard.state().region(&is))).await;
@@ -56,7 +47,7 @@ fn refused(result: Result<impl Debug, Status>, words: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_is_compared_in_every_holder_and_after_the_rule_is_gone() {
-    let world = World::finalized().await;
+    let world = World::start().await;
     world.set("bed", "eu,asia", false).await.unwrap();
     let both = |bed, cart| append_of(vec![new("bed-1", bed), new("cart-1", cart)]);
     let in_three = v1::AppendRequest { regions: 3, ..both("ann", "tea") };
@@ -92,7 +83,7 @@ async fn a_retry_is_compared_in_every_holder_and_after_the_rule_is_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_respects_earlier_events_and_waits_for_all_regions() {
-    let world = World::finalized().await;
+    let world = World::start().await;
     world.append(EU, append_of(vec![event("bed-1")])).await.unwrap();
     refused(world.set("b*", "eu", false).await, "bed-1 has events already");
     [ASIA, EU].into_iter().for_each(|other| world.cut(US, other));
@@ -118,7 +109,7 @@ async fn a_rule_respects_earlier_events_and_waits_for_all_regions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_append_is_not_carried_to_or_through_an_excluded_region() {
-    let world = World::finalized().await;
+    let world = World::start().await;
     for (category, home) in [("bed", "asia"), ("ward", "us")] {
         let declared = Change::Declared { category: category.into(), home: region(home), epoch: 1 };
         world.declare_in_eu(declared.event()).await;

@@ -19,7 +19,6 @@ use tonic::{Code, Response, Status};
 use super::carried::{ASIA, EU, US, World};
 use super::cluster::SOON;
 use super::elsewhere::of_region;
-use super::queries::finalize;
 use super::{append_of, event, reason};
 
 const SECRET: &str = r#"{"name":"Ada"}"#;
@@ -68,9 +67,6 @@ async fn write(world: &World, stream: &str, kind: &str, payload: impl Into<bytes
 /// Writes `patient-1` before the rule, and `patient-2` under it.
 async fn start() -> World {
     let world = World::start().await;
-    for region in &world.regions {
-        finalize(region).await;
-    }
     write(&world, "patient-1", "Named", r#"{"name":"Bo"}"#).await;
     let rule = Rule { category: "patient".into(), holders: "eu,us".parse().ok() }.event();
     write(&world, &rule.stream, &rule.kind, rule.payload).await;

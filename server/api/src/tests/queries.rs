@@ -170,22 +170,9 @@ impl Caller {
     }
 }
 
-pub(super) async fn finalize(cluster: &Cluster) {
-    let is_old =
-        || cluster.shards.iter().any(|one| one.state().region(Region::format) < Format::NEWEST);
-    let finalizing = async {
-        while is_old() {
-            cluster.shards.iter().for_each(|shard| shard.call_for_format(Format::NEWEST));
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(SOON, finalizing).await.unwrap();
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_passes_a_condition_on_and_only_the_node_stores_one() {
     let cluster = Cluster::start(2).await;
-    finalize(&cluster).await;
     let mut caller = Caller::of(&cluster, 1 - cluster.leader()).await;
     caller.read("", None).await.unwrap();
     let (_, stale) = caller.read("#x", None).await.unwrap();
@@ -205,15 +192,6 @@ async fn a_follower_passes_a_condition_on_and_only_the_node_stores_one() {
     let status = caller.append(unless(query("#x|#y"), &fresh)).await.unwrap_err();
     assert!(status.message().starts_with("condition.after:"), "{status:?}");
     caller.append(unless(query("A #x"), &fresh)).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_condition_is_refused_before_the_upgrade_is_finalized() {
-    // The other region is never heard, so the log keeps its first format.
-    let cluster = Cluster::start_region("eu", &["eu", "us"], 1, Default::default()).await;
-    let mut caller = Caller::of(&cluster, 0).await;
-    let status = caller.append(unless(query("#x"), &Bytes::new())).await.unwrap_err();
-    assert!(status.message().contains("format 3"), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -242,7 +220,6 @@ async fn the_cursor_of_a_query_resumes_only_reads_that_lose_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upcasting_read_and_its_condition_match_the_same_old_types() {
     let cluster = Cluster::start(1).await;
-    finalize(&cluster).await;
     let mut caller = Caller::of(&cluster, 0).await;
     let payload =
         r#"{"types":{"Old":{},"New":{},"Decided":{}},"upcasters":{"Old":{"to":"New"}}}"#.into();
@@ -273,7 +250,6 @@ async fn an_upcasting_read_and_its_condition_match_the_same_old_types() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_type_that_begins_with_a_dollar_fails_a_condition() {
     let cluster = Cluster::start(1).await;
-    finalize(&cluster).await;
     let mut caller = Caller::of(&cluster, 0).await;
     for kind in ["$operations", "$Custom"] {
         let tag = format!("#{kind}");
@@ -292,7 +268,6 @@ async fn a_type_that_begins_with_a_dollar_fails_a_condition() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_fails_the_conditions_that_have_read_its_stream_or_name_it() {
     let cluster = Cluster::start(2).await;
-    finalize(&cluster).await;
     let mut caller = Caller::of(&cluster, 1 - cluster.leader()).await;
     for (marker, read, other) in [(DELETED, "a-1", "b-1"), (TOMBSTONED, "a-2", "b-2")] {
         let within = |text| v1::Query {
@@ -323,7 +298,6 @@ async fn a_deletion_fails_the_conditions_that_have_read_its_stream_or_name_it() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backward_read_and_joined_cursors_guard_a_decision() {
     let cluster = Cluster::start(1).await;
-    finalize(&cluster).await;
     let mut caller = Caller::of(&cluster, 0).await;
     caller.write("A #x|B #x|C #y").await;
     let (_, of_y) = caller.read("#y", None).await.unwrap();
@@ -351,7 +325,6 @@ async fn a_backward_read_and_joined_cursors_guard_a_decision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cursor_from_before_a_rollback_does_not_hide_the_next_event_from_a_condition() {
     let cluster = Cluster::start(1).await;
-    finalize(&cluster).await;
     let mut caller = Caller::of(&cluster, 0).await;
     caller.write("A #other").await;
     let cursor = Cursor::decode(caller.read("#x", None).await.unwrap().1).unwrap();
@@ -370,7 +343,6 @@ async fn a_cursor_from_before_a_rollback_does_not_hide_the_next_event_from_a_con
 #[tokio::test(flavor = "multi_thread")]
 async fn a_condition_sees_the_events_that_have_got_the_numbers_of_lost_ones() {
     let cluster = Cluster::start(1).await;
-    finalize(&cluster).await;
     let mut caller = Caller::of(&cluster, 0).await;
     caller.write("A #other").await;
     let before = Cursor::decode(caller.read("#x", None).await.unwrap().1).unwrap();

@@ -78,7 +78,6 @@ impl Storage for RealStorage {
         Arc::new(RealDisk::new(folder))
     }
     fn checkpoints(&self, data_dir: &Path) -> Result<(Arc<dyn Checkpoints>, Opened), OpenError> {
-        take_over_states(data_dir);
         let (states, opened) = open_states(&data_dir.join(STATES))?;
         let checkpoints = FileCheckpoints::new(self.disk(data_dir), CHECKPOINTS, states);
         Ok((Arc::new(checkpoints), opened))
@@ -111,58 +110,5 @@ fn open_states(folder: &Path) -> Result<(Arc<dyn States>, Opened), OpenError> {
             Ok((Arc::new(MemoryStates::new()), Opened::Whole))
         }
         Err(error) => Err(error),
-    }
-}
-
-/// Renames the folder of earlier releases, which kept both states and checkpoints in sled in the folder of
-/// checkpoints.
-fn take_over_states(data_dir: &Path) {
-    let former = data_dir.join(CHECKPOINTS);
-    let states = data_dir.join(STATES);
-    if former.join("db").exists()
-        && !states.exists()
-        && let Err(error) = std::fs::rename(&former, &states)
-    {
-        tracing::warn!(
-            %error,
-            "failed to take over the states of an earlier release; they are rebuilt from the log"
-        );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-
-    use super::*;
-
-    /// Returns the path of the checkpoints, and the state beside them.
-    fn open(data_dir: &Path) -> (Arc<dyn Checkpoints>, Option<Bytes>) {
-        let (checkpoints, opened) = RealStorage.checkpoints(data_dir).unwrap();
-        assert_eq!(opened, Opened::Whole);
-        let state = checkpoints.beside().get(b"key").unwrap();
-        (checkpoints, state)
-    }
-
-    #[test]
-    fn states_of_an_earlier_release_are_taken_over_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let write = |folder: &Path, state: &'static str| {
-            let (states, _) = SledStates::open(folder).unwrap();
-            states.write(&[(b"key".to_vec(), Some(Bytes::from_static(state.as_bytes())))]).unwrap();
-        };
-        write(&folder.path().join(CHECKPOINTS), "earlier");
-        for at in 1..4 {
-            let (checkpoints, state) = open(folder.path());
-            assert_eq!(state.as_deref(), Some(&b"earlier"[..]));
-            assert_eq!(checkpoints.latest("region-0").map_or(0, |held| held.at), at - 1);
-            checkpoints.put("region-0", at, &[]).unwrap();
-        }
-        assert!(!folder.path().join(CHECKPOINTS).join("db").exists());
-        // The earlier release ran once more in between.
-        write(&folder.path().join(CHECKPOINTS), "other");
-        let (checkpoints, state) = open(folder.path());
-        assert_eq!(state.as_deref(), Some(&b"earlier"[..]));
-        assert_eq!(checkpoints.latest("region-0").map(|held| held.at), Some(3));
     }
 }

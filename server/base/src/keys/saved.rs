@@ -9,7 +9,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anabranch_backup::{Error, Place, Version};
-use anabranch_core::format::{Feature, Format};
 use anabranch_log::disk::Disk;
 
 use super::catalog::Catalog;
@@ -21,9 +20,6 @@ use super::{FILE, KeyError, Keys, Master, Sizes};
 
 /// Largest part that is read. S3 takes no larger object in one write.
 const BYTES_MAX: u64 = 5 << 30;
-/// Size of the first part while release 0.3.0, which knows no parts, may have to read the copy. That release makes at
-/// most 4 million keys.
-const UNSPLIT_BYTES: u64 = 1 << 30;
 
 /// Reason why keys were not saved or read.
 #[derive(Debug, thiserror::Error)]
@@ -73,7 +69,6 @@ struct Source<'a> {
     /// Folder for the index of the catalog.
     disk: &'a Arc<dyn Disk>,
     sizes: Sizes,
-    format: Format,
 }
 
 /// Returns the name of a part of a saved copy. They count from 0.
@@ -107,20 +102,11 @@ impl SavedObject {
         }
     }
 
-    /// Adds the keys of this node, and drops those of forgotten subjects. `format` is that of the node's log. Returns the
+    /// Adds the keys of this node, and drops those of forgotten subjects. Returns the
     /// number of keys in the copy. The first call reads all parts, and so does one that follows another writer.
-    pub async fn save(
-        &self,
-        keys: &Keys,
-        format: Format,
-        saved: &mut Saved,
-    ) -> Result<usize, SavedError> {
+    pub async fn save(&self, keys: &Keys, saved: &mut Saved) -> Result<usize, SavedError> {
         let Keys { master, disk, sizes, table, .. } = keys;
-        self.save_from(
-            &Source { reader: &table.reader, master, disk, sizes: *sizes, format },
-            saved,
-        )
-        .await
+        self.save_from(&Source { reader: &table.reader, master, disk, sizes: *sizes }, saved).await
     }
 
     /// Does as [`save`](Self::save), with the keys in the data folder of a node that may be running.
@@ -130,7 +116,7 @@ impl SavedObject {
         master: &Master,
     ) -> Result<usize, SavedError> {
         let reader = &Reader::open(&**disk, Path::new(FILE), master)?;
-        let own = Source { reader, master, disk, sizes: Sizes::default(), format: Format::BASE };
+        let own = Source { reader, master, disk, sizes: Sizes::default() };
         self.save_from(&own, &mut Saved::default()).await
     }
 
@@ -181,9 +167,7 @@ impl SavedObject {
         // Later keys wait for the next call. Under a steady load, this one would never end.
         let goal = own.reader.end();
         while known.copied < goal || known.version.is_none() {
-            let is_split = known.last() > 0 || own.format.allows(Feature::KEY_PARTS);
-            let limit = if is_split { own.sizes.part_bytes } else { UNSPLIT_BYTES };
-            let room = limit.checked_sub(known.last_bytes).filter(|room| *room > 0);
+            let room = own.sizes.part_bytes.checked_sub(known.last_bytes).filter(|room| *room > 0);
             let (news, end) = known.news(own, room.unwrap_or(own.sizes.part_bytes)).await?;
             if news.is_empty() && known.version.is_some() {
                 known.copied = end;

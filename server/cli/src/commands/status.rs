@@ -81,7 +81,7 @@ pub async fn ask_leaders(connect: &Connect, at: &str) -> Result<Vec<StatusRespon
 /// Describes the status of a node in lines of text.
 fn as_text(endpoint: &str, status: &StatusResponse) -> String {
     let StatusResponse { region, node, term, .. } = status;
-    let version = status.release();
+    let version = &status.version;
     let leader = match status.leader {
         0 => "knows no leader".to_owned(),
         leader if leader == *node => "leader".to_owned(),

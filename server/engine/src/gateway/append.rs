@@ -20,7 +20,6 @@ use anabranch_views::read::Target;
 use tokio::time::{Instant, sleep};
 
 use super::carry::{Fence, HOPS_MAX};
-use super::first_release::later_feature;
 use super::read::covering;
 use super::residency::check_holders;
 use super::retry::{Sent, take_recovered_ids};
@@ -243,9 +242,6 @@ impl Gateway {
         append.trace = span.map(Span::as_parent).or(append.trace);
         let shard = self.shards().get(shard)?;
         check_regions(shard, append.regions)?;
-        if let Some(feature) = later_feature(shard, &append.submission.request.events) {
-            Box::pin(self.check_releases(shard, feature)).await?;
-        }
         let audited = if call.is_checked {
             Vec::new()
         } else {

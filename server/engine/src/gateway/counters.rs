@@ -1,16 +1,13 @@
 //! Marks the events that count by the rules of format 4 for bounded counters. See [`rights::MARK`].
 
 use anabranch_core::event::{Event, category};
-use anabranch_core::format::Feature;
-use anabranch_core::region::Region;
 use anabranch_core::retention::is_marker;
 use anabranch_core::{Refusal, rights};
 
 use super::schemas::definition;
 use crate::shard::Shard;
 
-/// Marks changes of rights, and deletions of streams with a bounded counter. Before format 4, refuses
-/// what would not have its whole effect.
+/// Marks changes of rights, and deletions of streams with a bounded counter.
 pub(super) async fn mark(shard: &Shard, events: &mut [Event]) -> Result<(), Refusal> {
     for event in events.iter_mut().filter(|event| event.kind.starts_with('$')) {
         let changes_rights = event.kind == rights::EVENT_TYPE;
@@ -18,11 +15,7 @@ pub(super) async fn mark(shard: &Shard, events: &mut [Event]) -> Result<(), Refu
         if !changes_rights && !is_marker(&event.kind) {
             continue;
         }
-        let is_allowed = shard.state().region(Region::format).allows(Feature::AGGREGATES);
-        if !is_allowed && (ends || (changes_rights && rights::is_mixed(&event.payload))) {
-            return Err(Feature::AGGREGATES.refusal("events", &[]));
-        }
-        if is_allowed && (ends || changes_rights) {
+        if ends || changes_rights {
             event.metadata.insert(rights::MARK.to_owned(), String::new());
         } else {
             event.metadata.remove(rights::MARK);

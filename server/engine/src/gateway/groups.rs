@@ -10,7 +10,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anabranch_base::env::{Clock, blocking};
-use anabranch_core::format::Feature;
 use anabranch_core::groups::{
     Dispatch, Found, Group, GroupRefused, Outcome, Receipt, Record, Request, Why, with_delay,
 };
@@ -374,12 +373,10 @@ impl Claim<'_> {
         let running = Arc::clone(&self.running);
         let (found, Scanned { read, is_end }) = blocking(move || {
             let mut found = Vec::new();
-            let has_stamps =
-                state.region(|region| region.format().allows(Feature::STAMPED_RECEIPTS));
             let search = running.search.get_or_init(|| Search::of(&settings));
             let step = search.scan(&*state, read, |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-                let stamp = has_stamps.then(|| bundle.stamp());
+                let stamp = Some(bundle.stamp());
                 found.push(Found::new(&settings, dot, event.stream, stamp, event.encoded.len()));
             });
             step.map(|step| (found, step))

@@ -36,7 +36,6 @@ mod counted;
 mod counters;
 pub mod cursors;
 mod failure;
-mod first_release;
 mod foreign;
 pub mod forward;
 mod graves;
@@ -84,11 +83,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use anabranch_core::opaque::{Opaque, WeakOpaque};
 use anabranch_base::admission::{Admission, Caller};
 use anabranch_base::env::{Clock, Connection, Kept, Listener, Net, Secured, Seeds, connections};
 use anabranch_base::traces::Traces;
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
+use anabranch_core::opaque::{Opaque, WeakOpaque};
 use anabranch_core::refusal::Inactive;
 use anabranch_core::{Refusal, ShardId};
 use anabranch_gossip::Gossip;
@@ -151,8 +150,6 @@ struct Inner {
     reports: parking_lot::Mutex<workers::Reports>,
     /// True until the node has written what its restore has left to it.
     is_restoring: watch::Sender<bool>,
-    /// Time at which the other regions last named no node of release 0.1.
-    no_old_node_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
     stopping: CancellationToken,
     /// True while this node serves no history: it has left its region, or withholds its log.
     is_out_of_service: watch::Sender<bool>,
@@ -189,7 +186,6 @@ impl Gateway {
             compared: Default::default(),
             reports: Default::default(),
             is_restoring: watch::Sender::new(false),
-            no_old_node_at: Default::default(),
             stopping: CancellationToken::new(),
             is_out_of_service: watch::Sender::new(false),
             identity,

@@ -157,13 +157,6 @@ pub enum ChangeError {
         /// Region that was to return.
         region: RegionName,
     },
-    /// Regions still run a version that does not count votes. Such a region would continue to take events from
-    /// a parked region, and put late events at other places in the global order.
-    #[error("nothing was changed: {regions} must be upgraded first, every node of them")]
-    Old {
-        /// Regions that answer with an earlier version.
-        regions: String,
-    },
     /// This region does not hear a majority of the members, so nothing was tried.
     #[error(
         "nothing was changed: {needed} of the members {members} have to agree, and this region does not hear \

@@ -122,9 +122,6 @@ pub async fn change(
     let procedure = Procedure { shard, gossip, own, region, began: Instant::now(), deadline };
     let changes = || shard.state().region(|state| state.membership().change());
     let before = changes();
-    if !matches!(goal, Goal::Lift(_)) && !shard.old_nodes().is_empty() {
-        return Err(ChangeError::Old { regions: own.to_string() });
-    }
     match goal {
         Goal::Park(terms) => procedure.park(terms).await,
         Goal::Return => procedure.let_return().await,
@@ -258,13 +255,6 @@ fn obstacle(status: Status) -> &'static str {
 struct Links(Vec<LinkStatus>);
 
 impl Links {
-    /// Refuses if a region that answers could not read all records of this version.
-    fn check_upgraded(&self) -> Result<(), ChangeError> {
-        let old = self.0.iter().filter(|link| link.connected && !link.counts_votes);
-        let old: Vec<_> = old.map(|link| &link.region).collect();
-        if old.is_empty() { Ok(()) } else { Err(ChangeError::Old { regions: listed(old) }) }
-    }
-
     /// Returns the link to a region, if there is a session with it.
     fn direct(&self, region: &RegionName) -> Option<&LinkStatus> {
         self.0.iter().find(|link| link.connected && link.region == *region)

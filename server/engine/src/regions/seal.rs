@@ -76,7 +76,6 @@ impl Procedure<'_> {
         tracing::warn!(%region, last,
             "a region is removed; if it has acknowledged events after this number, they are lost"
         );
-        self.look(|_, links| links.check_upgraded())?;
         loop {
             let events = self.look(|state, _| self.to_take(state, take_rights))?;
             if events.is_empty() {

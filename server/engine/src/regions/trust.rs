@@ -10,7 +10,6 @@ impl Procedure<'_> {
         let signs = || self.look(|state, _| state.signs());
         let was_so = signs();
         while !signs() {
-            self.look(|_, links| links.check_upgraded())?;
             self.shard.call_for_secret();
             self.pause(ASK_EVERY, format!("{} cannot write now; see `anabranch status`", self.own))
                 .await?;

@@ -71,7 +71,6 @@ impl Procedure<'_> {
                 members: listed(members.names()),
             });
         }
-        links.check_upgraded()?;
         if *deciders != Deciders::Majority {
             return self.check_alone(state, links);
         }

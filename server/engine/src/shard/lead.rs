@@ -210,7 +210,7 @@ impl Lead {
         {
             return self.pull(false);
         }
-        if !self.find_end_of_backup().await {
+        if !self.reach_floor(term).await || !self.find_end_of_backup().await {
             return;
         }
         let sequencer = self.state.region(|region| Sequencer::new(region, self.drift_max));

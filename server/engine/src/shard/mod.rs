@@ -82,9 +82,9 @@ pub use wishes::Ballot;
 
 use std::sync::{Arc, Weak};
 
-use anabranch_core::opaque::Opaque;
 use anabranch_base::env::Clock;
 use anabranch_core::import::Held;
+use anabranch_core::opaque::Opaque;
 use anabranch_core::signing::Scheme;
 use anabranch_core::{Context, Digest, Durations, Origin, RegionName, ShardId};
 use anabranch_gossip::{Gossip, Source};

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::opaque::Opaque;
 use anabranch_base::env::{Clock, Net, Seeds, Storage};
 use anabranch_base::keys::Keys;
+use anabranch_core::opaque::Opaque;
 use anabranch_core::region::Region;
 use anabranch_core::signing::Scheme;
 use anabranch_core::{RegionName, ShardId};

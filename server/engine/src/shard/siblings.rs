@@ -4,8 +4,8 @@
 //! its time up to it, so the global order can pass the events of the other shards.
 
 use std::future::pending;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use anabranch_core::opaque::{Opaque, WeakOpaque};
 use anabranch_core::{Format, Stamp};

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::opaque::Opaque;
 use anabranch_base::keys::{Keys, Lacking};
 use anabranch_core::context::TermStart;
+use anabranch_core::opaque::Opaque;
 use anabranch_core::order::{Finality, Mark, blocked_by};
 use anabranch_core::planted::Bug;
 use anabranch_core::region::Outcome;

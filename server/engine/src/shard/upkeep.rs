@@ -10,8 +10,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::format::Feature;
-use anabranch_core::planted::{self, Bug};
 use anabranch_core::retention::Deleted;
 use anabranch_core::{Context, ShardId};
 use anabranch_log::derived::Checkpoints;
@@ -225,11 +223,7 @@ impl Rounds {
     }
 
     fn begin_compression(&mut self) {
-        let state = &self.of.state;
-        let is_allowed = state
-            .region(|region| region.format().allows(Feature::COMPRESSED_SEGMENTS))
-            || planted::is(Bug::CompressedBeforeFinalize);
-        let committed_end = if is_allowed { state.store().index().end_entry() } else { 0 };
+        let committed_end = self.of.state.store().index().end_entry();
         self.compression.begin(committed_end, self.of.every, Instant::now());
         self.phase = Phase::Compress;
     }

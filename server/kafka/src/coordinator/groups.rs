@@ -6,7 +6,7 @@ use anabranch_core::kafka::group;
 use anabranch_engine::gateway::Gateway;
 use tokio::time::Instant;
 
-use super::ledger::{self, Along};
+use super::ledger::Along;
 use super::question::{Place, Question};
 use super::{Coordinator, Open, Trouble, asking_region, is_on_standby, pass_of};
 
@@ -44,9 +44,6 @@ impl Coordinator {
         let began = *open
             .began
             .get_or_insert(leading.map_or_else(Instant::now, |(_, since)| since.max(quiet_since)));
-        if ledger::may_pack(gateway) {
-            open.ledger.state.expect_packing();
-        }
         let is_heartbeat = matches!(request, group::Request::Heartbeat(_));
         let answer = open.ledger.state.handle(began.elapsed(), request);
         // A leader that was replaced may still say these things: they give nobody a partition or an offset.

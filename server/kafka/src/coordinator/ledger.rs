@@ -10,7 +10,6 @@
 use std::sync::Arc;
 
 use anabranch_core::claim::Owned;
-use anabranch_core::format::Feature;
 use anabranch_core::kafka::WHOLE_EVERY;
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
@@ -221,19 +220,11 @@ pub(crate) fn fold(state: &mut Value, kind: &str, payload: &[u8]) -> Option<()> 
     unpack(payload).map(|patch| apply(state, patch))
 }
 
-/// Returns true if all nodes read compressed states.
-pub(super) fn may_pack(gateway: &Gateway) -> bool {
-    gateway
-        .shard_of_access()
-        .state()
-        .region(|region| region.format().allows(Feature::PACKED_LEDGERS))
-}
-
 /// Returns the payload for a state or a change, if it fits into an event.
 fn pack(gateway: &Gateway, json: &Value) -> Option<Vec<u8>> {
     let room = gateway.settings().limits.payload_bytes;
     let mut payload = serde_json::to_vec(json).ok()?;
-    if (room + 1..=UNPACKED_BYTES).contains(&payload.len()) && may_pack(gateway) {
+    if (room + 1..=UNPACKED_BYTES).contains(&payload.len()) {
         payload = zstd::bulk::compress(&payload, 1).ok()?;
     }
     (payload.len() <= room).then_some(payload)

@@ -3,14 +3,11 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-use anabranch_core::format::Feature;
-use anabranch_core::{Command, Context, Format, Stamp};
+use anabranch_core::{Command, Context, Stamp};
 use bytes::Bytes;
 
 use super::archive::Sharing;
 use super::draft::{Draft, PartWriter};
-use super::format3::KeptLog;
-use super::kept::Kept;
 use super::manifest::{Manifest, POSITIONS_END, Part, RECORDS_A_POSITION, entry_at};
 use super::snapshot::{ATTACHMENT, KEPT, Layout, Snapshot, failed};
 use super::switch::Change;
@@ -33,8 +30,6 @@ pub struct SnapshotWriter {
     open: Option<PartWriter>,
     /// Commands without events that wait for a part. The oldest go if there are too many.
     digests: VecDeque<Command>,
-    /// Present if the generation is written for format 3.
-    log: Option<KeptLog>,
     /// The generation that was in use when this one began.
     pub(super) follows: u64,
     pub(super) draft: Draft,
@@ -43,8 +38,6 @@ pub struct SnapshotWriter {
 /// A generation that is whole and durable, but not in use. Dropping it removes its files.
 pub struct PreparedSnapshot {
     snapshot: Snapshot,
-    /// Present if the generation is written for format 3.
-    opened: Option<Kept>,
     /// Present for a purge.
     purge: Option<Purge>,
     draft: Draft,
@@ -56,15 +49,13 @@ struct Purge {
 }
 
 impl Store {
-    /// Begins a new generation that the nodes of a log with this format can read. It needs no thread: each call does its
-    /// own writing.
+    /// Begins a new generation. It needs no thread: each call does its own writing.
     ///
     /// # Errors
     /// [`StoreError::SnapshotIo`].
-    pub fn begin_snapshot(&self, format: Format) -> Result<SnapshotWriter, StoreError> {
+    pub fn begin_snapshot(&self) -> Result<SnapshotWriter, StoreError> {
         let follows = self.generation();
         let draft = Draft::begin(self)?;
-        let log = (!format.allows(Feature::PARTS)).then(|| KeptLog::begin(&draft)).transpose()?;
         Ok(SnapshotWriter {
             frontier: Frontier::default(),
             purged: Context::new(),
@@ -72,7 +63,6 @@ impl Store {
             sharing: Sharing::None,
             open: None,
             digests: VecDeque::new(),
-            log,
             follows,
             draft,
         })
@@ -108,7 +98,7 @@ impl SnapshotWriter {
         }
         self.end_range()?;
         let parts = self.draft.store.parts();
-        let may_keep = self.log.is_none() && self.frontier.next_position < position;
+        let may_keep = self.frontier.next_position < position;
         let boundary = parts.manifest().and_then(|manifest| manifest.boundary(position));
         self.frontier = boundary.filter(|_| may_keep).ok_or(self.discontinuous())?.clone();
         Ok(())
@@ -194,8 +184,7 @@ impl SnapshotWriter {
         drop(parts);
         let manifest = store.manifest_with(&self.written, self.draft.generation)?;
         let manifest = self.described(manifest);
-        let end = if self.log.is_some() { &self.frontier } else { &*manifest.end() };
-        if !frontier.has_events_of(end) {
+        if !frontier.has_events_of(&manifest.end()) {
             return Err(self.discontinuous());
         }
         let purge = Some(Purge { follows: self.follows, written: self.written.clone() });
@@ -235,29 +224,22 @@ impl SnapshotWriter {
         manifest: Manifest,
         base: &[Bytes],
     ) -> Result<PreparedSnapshot, StoreError> {
-        let Self { purged, log, draft, .. } = self;
+        let Self { purged, draft, .. } = self;
         let shared = &draft.store.shared;
-        let layout = log.map_or(Ok(Layout::Parts(manifest)), KeptLog::finish)?;
+        let layout = Layout::Parts(manifest);
         let folder = shared.folder.clone();
         let generation = draft.generation;
         let snapshot = Snapshot { generation, last, frontier, purged, layout, folder };
         snapshot.write_base(&*shared.disk, base).map_err(failed)?;
-        let is_log = snapshot.manifest().is_none();
-        let opened = is_log.then(|| draft.store.open_kept_log(snapshot.clone())).transpose()?;
-        Ok(PreparedSnapshot { snapshot, opened, purge: None, draft })
+        Ok(PreparedSnapshot { snapshot, purge: None, draft })
     }
 
     fn begin_part(&self) -> Result<PartWriter, StoreError> {
         let folder = &self.draft.store.shared.folder;
-        let (id, first) = match &self.log {
-            Some(log) => (folder.log_id, log.next),
-            None => {
-                let position = self.frontier.next_position;
-                let id = self.sharing.id_at(position);
-                (id.unwrap_or_else(|| folder.id_of(self.draft.generation)), entry_at(position))
-            }
-        };
-        self.draft.begin_part(id, first, self.frontier.clone())
+        let position = self.frontier.next_position;
+        let id =
+            self.sharing.id_at(position).unwrap_or_else(|| folder.id_of(self.draft.generation));
+        self.draft.begin_part(id, entry_at(position), self.frontier.clone())
     }
 
     fn write_digests(&mut self, open: &mut PartWriter) -> Result<(), StoreError> {
@@ -275,14 +257,7 @@ impl SnapshotWriter {
     }
 
     fn end_part(&mut self, open: PartWriter) -> Result<(), StoreError> {
-        let end_entry = match &mut self.log {
-            Some(log) => {
-                log.next = open.next();
-                log.next
-            }
-            None => entry_at(self.frontier.next_position),
-        };
-        self.written.push(open.finish(end_entry)?);
+        self.written.push(open.finish(entry_at(self.frontier.next_position))?);
         Ok(())
     }
 
@@ -301,7 +276,7 @@ impl PreparedSnapshot {
     /// [`StoreError::Superseded`] if this is a purge and another generation came first. After [`StoreError::SnapshotIo`]
     /// the store is unchanged, but the next start may find either generation.
     pub fn commit(self) -> Result<Snapshot, StoreError> {
-        let Self { mut snapshot, opened, purge, draft } = self;
+        let Self { mut snapshot, purge, draft } = self;
         let store = draft.store.clone();
         let _no_upkeep = store.shared.upkeep.write();
         if let Some(Purge { follows, written }) = &purge {
@@ -316,7 +291,7 @@ impl PreparedSnapshot {
             draft.stage(&snapshot)?;
         }
         let change = if purge.is_some() { Change::Purge } else { Change::Install };
-        store.switch(draft, snapshot.clone(), opened, change)?;
+        store.switch(draft, snapshot.clone(), change)?;
         Ok(snapshot)
     }
 }

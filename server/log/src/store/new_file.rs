@@ -74,7 +74,7 @@ impl PartRewrite {
             let layout = Layout::Parts(store.manifest_with(&[new], generation)?);
             let snapshot = Snapshot { layout, ..snapshot };
             draft.stage(&snapshot)?;
-            store.switch(draft, snapshot, None, Change::Compaction)?;
+            store.switch(draft, snapshot, Change::Compaction)?;
         }
         Ok(generation)
     }

@@ -142,7 +142,7 @@ fn manifests_and_parts_keep_their_bytes() {
     let disk = MemoryDisk::new(1);
     let (log, _writer) = open(&disk);
     let (giver, _) = store(&disk, &log, None);
-    let mut writer = giver.begin_snapshot(anabranch_core::Format(4)).unwrap();
+    let mut writer = giver.begin_snapshot().unwrap();
     for entry in &history().entries {
         if let crate::testing::Entry::Accepted(command) = entry {
             writer.push(command).unwrap();

@@ -117,13 +117,11 @@ impl Store {
         Kept { snapshot, part, files: Some(files) }
     }
 
-    /// Puts the snapshot in use that `draft` has staged. `opened` is its reader, if it has no manifest. The caller holds
-    /// `upkeep` alone.
+    /// Puts the snapshot in use that `draft` has staged. The caller holds `upkeep` alone.
     pub(super) fn switch(
         &self,
         mut draft: Draft,
         snapshot: Snapshot,
-        opened: Option<Kept>,
         change: Change,
     ) -> Result<(), StoreError> {
         let shared = &self.shared;
@@ -149,10 +147,8 @@ impl Store {
             .forget(|entry| change == Change::Install || !(first_live..KEPT).contains(entry));
         live.index.forget_layouts(KEPT);
         live.log.set_before(snapshot.last);
-        let kept = match snapshot.manifest().cloned() {
-            Some(manifest) => self.with_parts(snapshot.clone(), &manifest, current.as_ref()),
-            None => opened.expect("the writer of a log opens it"),
-        };
+        let manifest = snapshot.manifest().expect("a new generation has parts");
+        let kept = self.with_parts(snapshot.clone(), manifest, current.as_ref());
         let old = current.replace(kept);
         drop(current);
 

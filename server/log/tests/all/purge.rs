@@ -13,7 +13,7 @@ use anabranch_core::codec::{Put, Reader};
 use anabranch_core::command::PlacedBundle;
 use anabranch_core::region::bucket_of;
 use anabranch_core::retention::Deleted;
-use anabranch_core::{Bundle, Command, Format, Seq, Stamp};
+use anabranch_core::{Bundle, Command, Seq, Stamp};
 use anabranch_log::disk::{Disk, MemoryDisk};
 use anabranch_log::index::Direction::{Backward, Forward};
 use anabranch_log::index::Wanted;
@@ -33,7 +33,6 @@ struct Node {
     log: Log,
     writer: Writer,
     store: Store,
-    format: Format,
 }
 
 /// Returns true if the tests purge this bundle.
@@ -57,7 +56,7 @@ impl Node {
         let options = StoreOptions { index_cache_bytes: 16 * 1024, ..StoreOptions::new(LOG_ID) };
         let (store, _) =
             Store::open(disk, "index".as_ref(), log.clone(), &options, log.durable_index())?;
-        let mut node = Self { log, writer, store, format: Format::NEWEST };
+        let mut node = Self { log, writer, store };
         node.shorten();
         Ok(node)
     }
@@ -90,7 +89,7 @@ impl Node {
 
     /// Copies the commands of `from` before `end`, with gaps for the garbage.
     fn thin(&self, from: &Store, end: u64) -> Result<(SnapshotWriter, Stamp), StoreError> {
-        let mut writer = self.store.begin_snapshot(self.format)?;
+        let mut writer = self.store.begin_snapshot()?;
         let mut commands = from.commands(end);
         let mut promised = Stamp::ZERO;
         while let Some(page) = commands.next_page(1_000)? {
@@ -324,10 +323,6 @@ fn an_install_replaces_any_history_at_any_entry() {
 
 #[test]
 fn a_crash_at_any_step_leaves_the_old_generation_or_the_new_one() {
-    [Format(3), Format::NEWEST].into_iter().for_each(crash_at_any_step);
-}
-
-fn crash_at_any_step(format: Format) {
     let history = History::with_entries(3, 70);
     let giver = Node::with(&MemoryDisk::new(1), &history.entries);
     let disk = MemoryDisk::new(1);
@@ -342,7 +337,6 @@ fn crash_at_any_step(format: Format) {
         Ok(())
     }))
     .unwrap();
-    node.format = format;
     node.purge(2).unwrap();
     node.purge(1).unwrap();
     node.install(&giver.store, 70, 70);
@@ -417,7 +411,7 @@ fn damage_to_a_snapshot_is_reported_and_an_install_repairs_it() {
         let store =
             Store::open_empty(shared, "index".as_ref(), log.clone(), &StoreOptions::new(LOG_ID))
                 .unwrap();
-        Node { log, writer, store, format: Format::NEWEST }.install(&giver.store, 50, 50);
+        Node { log, writer, store }.install(&giver.store, 50, 50);
         assert_eq!(files(&disk, "snapshot", "").len(), 2);
         let store = Node::with(&disk, &[]).store;
         assert_eq!(store.frontier(), giver.store.frontier());
@@ -462,7 +456,7 @@ fn gaps_of_billions_of_events_cost_one_read_each() {
     };
     let bundles = vec![first, gap(header, &bundle)];
     let store = Node::with(&MemoryDisk::new(1), &[]).store;
-    let mut writer = store.begin_snapshot(Format::NEWEST).unwrap();
+    let mut writer = store.begin_snapshot().unwrap();
     writer.push(&Command::Import { position: 0, bundles, digests: vec![] }).unwrap();
     writer.finish_install(id(1), Stamp::ZERO, &[]).unwrap().commit().unwrap();
     assert!(replay(&store).unwrap().is_empty());

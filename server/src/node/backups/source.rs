@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_backup::{Error, Offered, Owner, Part, Piece, Place, Source, Writer};
+use anabranch_core::Incarnation;
 use anabranch_core::atlas::members::{Change, Decided};
-use anabranch_core::{Incarnation, Region};
 use anabranch_gossip::LiveTls;
 use anabranch_log::Record;
 use anabranch_log::archive::Claim;
@@ -194,8 +194,7 @@ impl Sources {
                  otherwise it needs a place of its own"
             );
             self.claim(to, is_chosen.then_some(Writer::Chosen(self.life()?))).await?;
-            let format = self.shards[0].state().region(Region::format);
-            Ok(SavedObject { place, name: FILE.into() }.save(keys, format, &mut saved).await?)
+            Ok(SavedObject { place, name: FILE.into() }.save(keys, &mut saved).await?)
         };
         save.await.with_context(|| format!("failed to save the keys to {to}"))?;
         Ok(())

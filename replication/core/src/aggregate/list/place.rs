@@ -9,9 +9,10 @@ use crate::planted::{self, Bug};
 /// Kind of ids that an event may store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::aggregate) enum Ids {
-    /// Names of slots, from format 4 on.
+    /// Names of slots.
     Slots,
-    /// The ids of both neighbours, which earlier releases read too.
+    /// The ids of both neighbours, as events before format 4 have them.
+    #[cfg(test)]
     Paths,
 }
 
@@ -20,7 +21,7 @@ impl List {
     pub(in crate::aggregate) fn place(&self, operation: &mut Map, ids: Ids) -> Result<(), String> {
         let does = operation.get("do").and_then(Json::as_str).unwrap_or_default().to_owned();
         let at = operation.remove("at");
-        if ids == Ids::Paths || (does == "insert" && planted::is(Bug::ListRunsInterleave)) {
+        if ids != Ids::Slots || (does == "insert" && planted::is(Bug::ListRunsInterleave)) {
             return self.place_by_neighbours(&does, at, operation);
         }
         let len = self.tree.sequence.shown();

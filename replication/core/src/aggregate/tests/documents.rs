@@ -2,7 +2,6 @@
 
 use super::changes::{Regions, defined};
 use super::*;
-use crate::format::Feature;
 
 fn patch(patch: Json) -> Json {
     json!([{ "field": "doc", "do": "merge", "value": patch }])
@@ -72,7 +71,7 @@ fn two_equal_stocktakes_do_not_add_up() {
         json!({ "n": "pn-counter" }),
         json!({ "Counted": ["n = $.n"], "Sold": ["n -= 1"] }),
     );
-    assert_eq!(regions.definition.needs(), Some(Feature::SET_COUNTERS));
+    assert_eq!(regions.definition.to_json().rounded()["format"], 5);
     regions.append("eu", "Sold", Json::Null);
     regions.heal();
     regions.append("eu", "Counted", json!({ "n": 5 }));
@@ -90,7 +89,7 @@ fn functions_read_dates_and_numbers() {
         let mut regions = Regions::new(json!({ "r": "flag" }));
         regions.definition =
             defined(json!({ "r": "lww-register" }), json!({ "E": [format!("r = {function}($)")] }));
-        assert_eq!(regions.definition.needs(), Some(Feature::FUNCTIONS));
+        assert_eq!(regions.definition.to_json().rounded()["format"], 5);
         regions.append("eu", "E", argument);
         regions.value("r")
     };

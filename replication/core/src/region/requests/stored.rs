@@ -1,6 +1,5 @@
 //! Remembered requests as part of a checkpoint.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::{Names, Producer, Receipt, Record, Requests, SHARES, Share, StreamKey};
@@ -10,9 +9,8 @@ use crate::id::{Origin, ProducerId, Seq};
 use crate::stamp::Stamp;
 
 impl Requests {
-    /// Appends the requests, and returns the offsets of the keys of streams.
-    pub(in crate::region) fn encode(&self, out: &mut Vec<u8>) -> Vec<usize> {
-        let mut keys = Vec::new();
+    /// Appends the requests.
+    pub(in crate::region) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64(self.duplicates);
         out.put_varint(self.producers.len() as u64);
         for (id, producer) in &self.producers {
@@ -26,35 +24,12 @@ impl Requests {
             out.put_varint(nth as u64);
             out.put_varint(share.forgotten.0);
             out.put_varint(share.records.len() as u64);
-            share.records.iter().for_each(|record| record.encode(out, &mut keys));
+            share.records.iter().for_each(|record| record.encode(out));
         }
-        keys
     }
 
-    /// Replaces the `keys` in encoded requests by the numbers of their `streams`, as release 0.2.0 reads them.
-    pub(in crate::region) fn number_streams<'a>(
-        encoded: &[u8],
-        keys: &[usize],
-        streams: impl Iterator<Item = &'a str>,
-    ) -> Vec<u8> {
-        let numbers: HashMap<_, u64> =
-            streams.map(|stream| StreamKey::of(stream).0.to_le_bytes()).zip(0..).collect();
-        let mut out = Vec::with_capacity(encoded.len());
-        let mut done = 0;
-        for at in keys {
-            out.put(&encoded[done..*at]);
-            done = at + size_of::<StreamKey>();
-            out.put_varint(numbers[&encoded[*at..done]]);
-        }
-        out.put(&encoded[done..]);
-        out
-    }
-
-    /// Reads the requests. Release 0.2.0 names streams by their number in `numbered`.
-    pub(in crate::region) fn decode(
-        reader: &mut Reader,
-        numbered: Option<&[StreamKey]>,
-    ) -> Result<Self, DecodeError> {
+    /// Reads the requests.
+    pub(in crate::region) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut requests = Self { duplicates: reader.u64("duplicates")?, ..Self::default() };
         for _ in 0..reader.count("producers", 21)? {
             let id = ProducerId(reader.array("producer id")?);
@@ -68,7 +43,7 @@ impl Requests {
             let nth = nth.ok_or(DecodeError::Invalid { what: "number of a share", value })?;
             requests.shares[nth].forgotten = Stamp(reader.varint("forgotten stamp")?);
             for _ in 0..reader.count("remembered requests", 1 + RECEIPT_MIN)? {
-                let record = Record::decode(reader, numbered)?;
+                let record = Record::decode(reader)?;
                 if let Names::Sequence(tag) = record.names {
                     let producer = requests.producers.get_mut(&tag.id);
                     let unknown = DecodeError::Invalid { what: "producer", value: tag.sequence };
@@ -81,20 +56,11 @@ impl Requests {
     }
 }
 
-impl StreamKey {
-    fn decode(reader: &mut Reader, numbered: Option<&[Self]>) -> Result<Self, DecodeError> {
-        let what = "stream of an event id";
-        let Some(numbered) = numbered else { return reader.u64(what).map(Self) };
-        let value = reader.varint(what)?;
-        numbered.get(value as usize).copied().ok_or(DecodeError::Invalid { what, value })
-    }
-}
-
 const BY_SEQUENCE: u8 = 0;
 const BY_IDS: u8 = 1;
 
 impl Record {
-    fn encode(&self, out: &mut Vec<u8>, keys: &mut Vec<usize>) {
+    fn encode(&self, out: &mut Vec<u8>) {
         match &self.names {
             Names::Sequence(tag) => {
                 out.put_byte(BY_SEQUENCE);
@@ -106,7 +72,6 @@ impl Record {
                 out.put_byte(BY_IDS);
                 out.put_varint(ids.len() as u64);
                 for (stream, id) in ids {
-                    keys.push(out.len());
                     out.put_u64(stream.0);
                     out.put(&id.0);
                 }
@@ -115,7 +80,7 @@ impl Record {
         self.receipt.encode(out);
     }
 
-    fn decode(reader: &mut Reader, numbered: Option<&[StreamKey]>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let names = match reader.byte("names of a request")? {
             BY_SEQUENCE => Names::Sequence(ProducerTag {
                 id: ProducerId(reader.array("producer id")?),
@@ -124,7 +89,10 @@ impl Record {
             }),
             BY_IDS => {
                 let ids = (0..reader.count("event ids", 17)?).map(|_| {
-                    Ok((StreamKey::decode(reader, numbered)?, EventId(reader.array("event id")?)))
+                    Ok((
+                        StreamKey(reader.u64("stream of an event id")?),
+                        EventId(reader.array("event id")?),
+                    ))
                 });
                 Names::Events(ids.collect::<Result<_, DecodeError>>()?)
             }

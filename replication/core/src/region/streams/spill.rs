@@ -72,19 +72,17 @@ impl Streams {
         Self { count, dropped_until: position, ..Self::default() }
     }
 
-    /// Reads the heads in a checkpoint, and shows each to `seen`. Those of release 0.2.0 have no first position.
+    /// Reads the heads in a checkpoint, and shows each to `seen`.
     pub(in crate::region) fn decode(
         reader: &mut Reader,
-        has_first: bool,
         mut seen: impl FnMut(&str, &StoredHead),
     ) -> Result<Self, DecodeError> {
-        let decode = if has_first { StoredHead::decode } else { StoredHead::decode_without_first };
         let mut streams = Self::default();
         let bytes = reader.rest();
         let mut rows = SliceReader::new(&bytes);
         for _ in 0..rows.count("streams", 19)? {
             let stream = rows.text("stream")?;
-            let stored = decode(&mut rows)?;
+            let stored = StoredHead::decode(&mut rows)?;
             seen(stream, &stored);
             streams.restore(stream, stored);
         }

@@ -32,7 +32,7 @@ pub type SortedHeads<'a> = Box<dyn Iterator<Item = (String, StoredHead)> + 'a>;
 pub struct StoredHead {
     /// End of the stream.
     pub head: Head,
-    /// Position of its first event; 0 if the stream comes from a checkpoint in the format of release 0.2.0.
+    /// Position of its first event; stored heads have 0 for a stream that began under release 0.2.0.
     pub first_position: u64,
 }
 
@@ -51,24 +51,14 @@ impl StoredHead {
 
     /// Appends the encoded head.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_without_first(out);
-        out.put_varint(self.head.last_position - self.first_position);
-    }
-
-    pub(in crate::region) fn encode_without_first(&self, out: &mut Vec<u8>) {
         out.put_varint(self.head.next_revision);
         out.put_varint(self.head.last_position);
         out.put_u128(self.head.fingerprint.0);
+        out.put_varint(self.head.last_position - self.first_position);
     }
 
     /// Reads what [`encode`](Self::encode) wrote.
     pub fn decode(reader: &mut SliceReader<'_>) -> Result<Self, DecodeError> {
-        let head = Self::decode_without_first(reader)?.head;
-        let first_position = head.last_position.saturating_sub(reader.varint("first position")?);
-        Ok(Self { head, first_position })
-    }
-
-    pub(super) fn decode_without_first(reader: &mut SliceReader<'_>) -> Result<Self, DecodeError> {
         let next_revision = reader.varint("revision")?;
         if next_revision == 0 {
             // A stream exists only if it has events.
@@ -76,7 +66,8 @@ impl StoredHead {
         }
         let last_position = reader.varint("position")?;
         let fingerprint = Fingerprint(u128::from_le_bytes(reader.array("fingerprint")?));
-        Ok(Self { head: Head { next_revision, last_position, fingerprint }, first_position: 0 })
+        let first_position = last_position.saturating_sub(reader.varint("first position")?);
+        Ok(Self { head: Head { next_revision, last_position, fingerprint }, first_position })
     }
 }
 

@@ -55,7 +55,7 @@ fn equal_texts_never_look_equal_on_the_disk() {
 
 #[test]
 fn a_salted_hard_state_repeats_no_key_stream_and_survives_crashes() {
-    for (seed, salts) in (0..20).map(|seed| (seed, seed > 0)) {
+    for seed in 0..20 {
         let plain = MemoryDisk::new(seed);
         let mut seen = std::collections::BTreeSet::new();
         for life in 0..6 {
@@ -63,16 +63,13 @@ fn a_salted_hard_state_repeats_no_key_stream_and_survives_crashes() {
             let disk = open(&plain, &[1]).unwrap().disk();
             let (log, mut writer, _) = Log::open(disk, Path::new("log"), options).unwrap();
             assert!(life == 0 || log.hard_state().vote == TEXT, "seed {seed}");
-            if salts && life == 1 {
-                log.salt_hard_state();
-            }
             log.save_vote(TEXT.into(), Box::new(Result::unwrap));
             while writer.step() {}
             // With or without a salt, these bytes hide the same part of the first slot each time.
             seen.insert(content(&plain, "log/hard-state")[90..97].to_vec());
             plain.crash();
         }
-        assert_eq!(seen.len(), if salts { 6 } else { 1 }, "seed {seed}");
+        assert_eq!(seen.len(), 6, "seed {seed}");
     }
 }
 

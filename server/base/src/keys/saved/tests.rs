@@ -8,8 +8,6 @@ use tempfile::TempDir;
 use super::*;
 use crate::keys::tests::{Counting, MASTER, append, forget, open_with};
 
-const NEWEST: Format = Format::NEWEST;
-
 fn object() -> (TempDir, SavedObject) {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::open(folder.path().to_str().unwrap()).unwrap();
@@ -63,7 +61,7 @@ async fn two_writers_lose_no_key_and_keep_none_that_the_last_one_has_forgotten()
             match rng.random_range(0..8) {
                 0 => forget(&nodes[nth], &subject).unwrap(),
                 1 | 2 => {
-                    let count = object.save(&nodes[nth], NEWEST, &mut saved[nth]).await.unwrap();
+                    let count = object.save(&nodes[nth], &mut saved[nth]).await.unwrap();
                     copied[nth] = made[nth].len();
                     let found = secrets(&object, MASTER).await.unwrap();
                     assert!(!found.iter().any(|it| nodes[nth].is_forgotten(it)), "seed {seed}");
@@ -93,11 +91,11 @@ async fn a_writer_drops_its_keys_of_a_subject_that_has_a_grave_in_the_copy() {
             forget(&keys, forgotten).unwrap();
             keys
         });
-    object.save(&first, NEWEST, &mut Saved::default()).await.unwrap();
-    assert_eq!(object.save(&second, NEWEST, &mut Saved::default()).await.unwrap(), 6);
+    object.save(&first, &mut Saved::default()).await.unwrap();
+    assert_eq!(object.save(&second, &mut Saved::default()).await.unwrap(), 6);
     assert_eq!(secrets(&object, MASTER).await.unwrap().concat(), "aabefg");
     let stranger = node(3, [3; 32].into()).1;
-    let refused = object.save(&stranger, NEWEST, &mut Saved::default()).await;
+    let refused = object.save(&stranger, &mut Saved::default()).await;
     assert!(matches!(refused, Err(SavedError::Keys(KeyError::WrongMaster))));
 }
 
@@ -108,7 +106,7 @@ async fn saving_writes_only_the_parts_that_change_and_a_missing_part_is_an_error
     let mut saved = Saved::default();
     let mut changed = async || {
         let before = files(&folder);
-        object.save(&keys, NEWEST, &mut saved).await.unwrap();
+        object.save(&keys, &mut saved).await.unwrap();
         let after = files(&folder).into_iter().filter(|(name, it)| before.get(name) != Some(it));
         Vec::from_iter(after.map(|(name, _)| name))
     };
@@ -123,7 +121,7 @@ async fn saving_writes_only_the_parts_that_change_and_a_missing_part_is_an_error
 
     let rotated =
         open_with(&disk, Master::from([8; 32]).or(MASTER.into()), Arc::default()).unwrap();
-    assert_eq!(object.save(&rotated, NEWEST, &mut Saved::default()).await.unwrap(), 22);
+    assert_eq!(object.save(&rotated, &mut Saved::default()).await.unwrap(), 22);
     assert_eq!(secrets(&object, [8; 32]).await.unwrap().len(), 22);
 
     disk.set_content(Path::new(FILE), &files(&folder)[FILE]);
@@ -132,23 +130,10 @@ async fn saving_writes_only_the_parts_that_change_and_a_missing_part_is_an_error
     let other = node(2, [8; 32].into()).1;
     for failed in [
         secrets(&object, [8; 32]).await.map(drop),
-        object.save(&other, NEWEST, &mut Saved::default()).await.map(drop),
+        object.save(&other, &mut Saved::default()).await.map(drop),
     ] {
         assert!(matches!(failed, Err(SavedError::MissingPart(name)) if name == "keys.4"));
     }
-}
-
-#[tokio::test]
-async fn a_copy_stays_in_one_part_until_the_upgrade_is_finalized() {
-    let (folder, object) = object();
-    let keys = node(1, MASTER.into()).1;
-    let mut saved = Saved::default();
-    (0..20).for_each(|nth| drop(append(&keys, &format!("p{nth}"), "s-1").unwrap()));
-    object.save(&keys, Format(3), &mut saved).await.unwrap();
-    assert_eq!(Vec::from_iter(files(&folder).values().map(|part| part[0])), [1]);
-    append(&keys, "new", "s-1").unwrap();
-    assert_eq!(object.save(&keys, NEWEST, &mut saved).await.unwrap(), 21);
-    assert_eq!(Vec::from_iter(files(&folder).values().map(|part| part[0])), [2, 1]);
 }
 
 #[tokio::test]
@@ -156,7 +141,7 @@ async fn saving_ends_although_keys_keep_coming() {
     let (_folder, object) = object();
     let keys = node(1, MASTER.into()).1;
     let mut saved = Saved::default();
-    let mut saving = std::pin::pin!(object.save(&keys, NEWEST, &mut saved));
+    let mut saving = std::pin::pin!(object.save(&keys, &mut saved));
     let mut made = 0;
     let count = std::future::poll_fn(|context| {
         made += 1;

@@ -90,7 +90,7 @@ async fn keys_in_several_parts_are_restored_and_a_missing_part_is_named() {
     let own = Keys::open(disk, FILE.as_ref(), master, Arc::new(OsSeeds), Sizes::TINY).unwrap();
     let folder = Place::open(dir.path().to_str().unwrap()).unwrap();
     let object = SavedObject { place: folder, name: "parts".into() };
-    assert_eq!(object.save(&own, Format::NEWEST, &mut Saved::default()).await.unwrap(), 10);
+    assert_eq!(object.save(&own, &mut Saved::default()).await.unwrap(), 10);
 
     let [keys, middle, aside] = ["parts", "parts.1", "aside"].map(|name| dir.path().join(name));
     refused(&eu, &format!("keys save {}", keys.display()), "only the first part");

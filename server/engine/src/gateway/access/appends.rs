@@ -2,11 +2,8 @@
 
 use std::sync::Arc;
 
-use anabranch_core::atlas::access::{
-    AUDIT, Change, FORGOTTEN, Need, SETTINGS_MAX, STREAM, Setting, Streams, Verb,
-};
+use anabranch_core::atlas::access::{AUDIT, Change, Need, SETTINGS_MAX, STREAM, Streams, Verb};
 use anabranch_core::event::category;
-use anabranch_core::format::Feature;
 use anabranch_core::happened::RECOVERED_KEY;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::prepared::STAGED_PREFIX;
@@ -161,13 +158,6 @@ fn check_own(shard: &Shard, event: &Event) -> Result<(), Invalid> {
     }
     if event.stream == STREAM {
         let change = Change::read(&event.payload)?;
-        let feature = Feature::FORGOTTEN_READERS;
-        if change.setting == Setting::Rule(Verb::Read.on(FORGOTTEN.into()))
-            && !shard.state().region(|region| region.format().allows(feature))
-            && let Refusal::NotNow(too_early) = feature.refusal("changes", &[])
-        {
-            return Err(too_early);
-        }
         if !shard.state().region(|region| region.access().has_room_for(&change)) {
             return Err(Invalid::new(
                 "changes",

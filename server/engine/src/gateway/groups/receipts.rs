@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
-use anabranch_core::format::Feature;
 use anabranch_core::groups::{self, Receipt, Record, Why};
 use anabranch_core::{Context, Dot, Event, Refusal, Seq};
 use anabranch_log::store::StoreError;
@@ -92,7 +91,6 @@ impl Gateway {
 fn is_in_doubt(state: &ShardState, receipt: &Receipt) -> bool {
     let stamp = state.store().stamp_at_hand(&receipt.dot.origin, receipt.dot.seq);
     !stamp.is_some_and(|stamp| receipt.has_stamp(stamp))
-        && state.region(|region| region.format().allows(Feature::STAMPED_RECEIPTS))
 }
 
 /// Returns the events whose receipts were given for a lost event with the same dot. Waits for the disk.

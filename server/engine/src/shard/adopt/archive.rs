@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use anabranch_base::env::{blocking, in_background};
 use anabranch_core::errors::causes;
-use anabranch_core::format::Feature;
-use anabranch_core::{Command, Format, Incarnation, Origin};
+use anabranch_core::{Command, Incarnation, Origin};
 use anabranch_log::store::{ArchiveError, Archiver, FirstParts, SnapshotWriter};
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -48,9 +47,7 @@ impl<'a> OldEvents<'a> {
     /// Returns `None` if this node cannot write parts into an archive.
     pub(super) fn new(taker: &'a Taker, incarnation: Incarnation) -> Option<Self> {
         let after_ms = taker.machine.config.archive?.after.as_millis() as u64;
-        let own = taker.state.region(|region| {
-            region.origin().cloned().filter(|_| region.format().allows(Feature::PARTS))
-        })?;
+        let own = taker.state.region(|region| region.origin().cloned())?;
         Some(Self {
             taker,
             life: Origin { incarnation, ..own },
@@ -119,7 +116,7 @@ impl<'a> OldEvents<'a> {
         let random = self.taker.machine.parts.seeds.next_u128();
         Ok(Upload {
             parts: FirstParts::new(archiver, self.life.clone(), random),
-            writer: blocking(move || store.begin_snapshot(Format::NEWEST)).await?,
+            writer: blocking(move || store.begin_snapshot()).await?,
             missing: Missing::default(),
         })
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anabranch_core::atlas::members::Status;
-use anabranch_core::format::Feature;
 use anabranch_core::signing::Scheme;
 use anabranch_core::{Context, Region};
 use anabranch_gossip::LinkStatus;
@@ -81,10 +80,7 @@ impl Taker {
 }
 
 fn may_need(region: &Region) -> bool {
-    region.format().allows(Feature::PURGING)
-        && region.shards() == Some(1)
-        && region.status() != Some(Status::Sealed)
-        && !region.is_restoring()
+    region.shards() == Some(1) && region.status() != Some(Status::Sealed) && !region.is_restoring()
 }
 
 /// Returns the need that the offers show, or a problem for the operator.

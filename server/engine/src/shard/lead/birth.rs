@@ -74,8 +74,8 @@ impl Lead {
     pub(super) fn warn_if_unsigned(&self) {
         if self.state.region(|region| !region.signs() && region.regions().len() > 1) {
             tracing::warn!(region = %self.region,
-                "this region neither signs nor checks signatures, so any region can speak in its name; once all nodes \
-                 of all regions are updated, run `anabranch regions sign` (docs/secure/signatures.md)"
+                "this region neither signs nor checks signatures, so any region can speak in its name; run \
+                 `anabranch regions sign` (docs/secure/signatures.md)"
             );
         }
     }

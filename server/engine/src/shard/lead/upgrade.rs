@@ -11,9 +11,9 @@ use anabranch_gossip::Gossip;
 use anabranch_log::Log;
 use anabranch_raft::RaftGroup;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::Lead;
+use super::{CONFIRM, Lead};
 use crate::shard::wishes::Wishes;
 use crate::shard::{Shard, ShardState};
 
@@ -29,6 +29,21 @@ pub(super) struct Upgrade {
     log: Log,
     wishes: Arc<Wishes>,
     gossip: watch::Receiver<Option<Gossip>>,
+}
+
+impl Lead {
+    /// Raises the log of an earlier release, or a new one, to the floor. Returns true once it is there.
+    ///
+    /// This needs no operator, because no node that is admitted reads less.
+    pub(super) async fn reach_floor(&self, term: u64) -> bool {
+        let is_there = || self.state.region(Region::format) >= Format::FLOOR;
+        if !is_there() {
+            let finalize = Command::Finalize { format: Format::FLOOR };
+            // After a failure, the next leadership tries again.
+            let _ = timeout(CONFIRM, self.raft.propose_in(term, finalize.encode())).await;
+        }
+        is_there()
+    }
 }
 
 impl Upgrade {

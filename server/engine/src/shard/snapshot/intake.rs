@@ -195,7 +195,7 @@ impl Intake {
         require(held.len() as u64 == total, "its state is larger than announced")?;
         let base = Base::decode(held.into())?;
         let arrival = Arrival::begin(Arc::clone(&self.disk), &self.dir, self.log_id, base)?;
-        let writer = self.store.begin_snapshot(arrival.format())?;
+        let writer = self.store.begin_snapshot()?;
         Ok(Stage::Content(Box::new(arrival), Box::new(writer)))
     }
 

@@ -17,8 +17,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
+use anabranch_core::Context;
 use anabranch_core::retention::Deleted;
-use anabranch_core::{Context, Region};
 use anabranch_log::archive::ManifestId;
 use anabranch_log::store::{
     ArchiveError, Boundary, Part, PreparedSnapshot, SnapshotWriter, StoreError,
@@ -261,7 +261,7 @@ impl Purging {
         let mut copying = self
             .step(move |machine| {
                 let store = machine.state.store();
-                let writer = store.begin_snapshot(machine.state.region(Region::format))?;
+                let writer = store.begin_snapshot()?;
                 Ok(Copying::begin(store, writer, ranges, Some(thinning), Deleted::default()))
             })
             .await?;

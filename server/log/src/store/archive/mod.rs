@@ -79,9 +79,6 @@ pub enum ArchiveError {
     /// Other nodes write there for this incarnation.
     #[error(transparent)]
     Claimed(#[from] Claimed),
-    /// Older releases cannot read parts.
-    #[error("the upgrade is not finalized; run `anabranch upgrade finalize`")]
-    Unfinalized,
     /// A node keeps replaced objects from being removed.
     #[error("node {node} still reads them or does not answer")]
     StillRead {

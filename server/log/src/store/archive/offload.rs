@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use anabranch_core::{Command, Format};
+use anabranch_core::Command;
 
 use super::Published;
 use crate::store::manifest::{Archived, Manifest, Part};
@@ -90,7 +90,7 @@ impl Store {
         let before = self.parts().manifest().and_then(|manifest| manifest.archived.clone());
         let before = before.filter(|it| it.id.has_branch_of(&head.id) && it.series == head.series);
         let before = before.filter(|_| archived_end.covers(&self.purged()));
-        let mut writer = self.begin_snapshot(Format::NEWEST)?;
+        let mut writer = self.begin_snapshot()?;
         writer.purged = published.purged.clone();
         writer.frontier = published.end().clone();
         let own = self.snapshot();

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anabranch_core::Context;
-use anabranch_core::format::Format;
 use anabranch_core::planted::{self, Bug};
 use bytes::Bytes;
 
@@ -33,7 +32,7 @@ impl Archiver {
             self.archive.store.remove(object)?;
             self.unpublished.pop();
         }
-        let mut writer = self.store.begin_snapshot(Format::NEWEST)?;
+        let mut writer = self.store.begin_snapshot()?;
         writer.sharing = Sharing::Upload { random };
         Ok(writer)
     }

@@ -29,7 +29,7 @@ impl Node {
             first_live = last.entry;
             ranges.push((store.kept_end()..last.frontier.next_position, first_live));
         }
-        let mut writer = store.begin_snapshot(self.format)?;
+        let mut writer = store.begin_snapshot()?;
         for (positions, end_entry) in ranges {
             writer.keep_until(positions.start)?;
             let mut commands = store.commands_within(&positions, end_entry);
@@ -280,7 +280,7 @@ fn a_purge_must_begin_and_end_where_parts_do() {
     let disk = MemoryDisk::new(1);
     let store = Node::with_parts(&disk, &History::with_entries(5, 60)).store;
     let second = store.kept_parts()[1].positions();
-    let mut writer = store.begin_snapshot(Format::NEWEST).unwrap();
+    let mut writer = store.begin_snapshot().unwrap();
     assert!(matches!(writer.keep_until(second.start + 1), Err(StoreError::Discontinuous { .. })));
     writer.keep_until(second.start).unwrap();
     let page = store.commands_within(&second, store.first_live()).next_page(1).unwrap().unwrap();
@@ -295,7 +295,7 @@ fn any_number_of_digests_between_few_events_fits_the_numbers_of_a_part() {
     let (_, bundle) = History::with_entries(1, 9).bundles.remove(0);
     let bundles = vec![gap(BundleHeader { events: 1, ..bundle.header().clone() }, &bundle)];
     let store = Node::with(&MemoryDisk::new(1), &[]).store;
-    let mut writer = store.begin_snapshot(Format::NEWEST).unwrap();
+    let mut writer = store.begin_snapshot().unwrap();
     let digests = |position| {
         (0..3_000).map(move |nth| {
             let digests = vec![Digest::new(origin("us"), Stamp(nth), Context::new())];
@@ -311,17 +311,21 @@ fn any_number_of_digests_between_few_events_fits_the_numbers_of_a_part() {
 }
 
 #[test]
-fn format_3_gets_one_log_until_a_purge_after_the_upgrade_turns_it_into_parts() {
+fn a_snapshot_of_format_3_is_read_until_a_purge_turns_it_into_parts() {
     let history = History::with_entries(7, 120);
     let disk = MemoryDisk::new(1);
-    let mut node = Node::with(&disk, &history.entries);
-    node.format = Format(3);
-    node.purge(6).unwrap();
-    node.purge(2).unwrap();
-    disk.crash();
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("recorded/format-3");
+    for dir in ["log", "snapshot", "snapshot/2"].map(Path::new) {
+        disk.create_dir_all(dir).unwrap();
+        let entries = std::fs::read_dir(recorded.join(dir)).unwrap().map(Result::unwrap);
+        for file in entries.filter(|entry| entry.path().is_file()) {
+            let path = dir.join(file.file_name());
+            disk.open(&path, OpenMode::CreateNew).unwrap();
+            disk.set_content(&path, &std::fs::read(file.path()).unwrap());
+        }
+    }
     let mut node = Node::with(&disk, &[]);
     check(&node.store, &history, 120);
-    // Release 0.3.0 reads these.
     assert_eq!(disk.content("snapshot/current".as_ref()).unwrap()[0], 1);
     let (log, ..) = Log::open(Arc::new(disk.fork(1)), "snapshot/2".as_ref(), options()).unwrap();
     assert_eq!(read_all(&log).len() as u64, node.store.kept_commands() + 1);

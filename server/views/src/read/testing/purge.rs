@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anabranch_core::purge::thin_below;
 use anabranch_core::retention::{DELETED, Record, Scope};
-use anabranch_core::{Bundle, Context, EventRef, Format, Stamp};
+use anabranch_core::{Bundle, Context, EventRef, Stamp};
 use anabranch_log::RecordId;
 use anabranch_log::store::SnapshotWriter;
 
@@ -43,7 +43,7 @@ impl Site {
         let mut pages = self.store().commands(end_entry);
         let pages = std::iter::from_fn(|| pages.next_page(1 << 20).unwrap());
         let commands = Vec::from_iter(pages.flatten());
-        let mut writer = self.store().begin_snapshot(Format::NEWEST).unwrap();
+        let mut writer = self.store().begin_snapshot().unwrap();
         for command in self.region(|region| thin_below(&commands, region, horizon, is_needed)) {
             writer.push(&command).unwrap();
         }

@@ -11,7 +11,6 @@ use crate::sequencer::{Finding, Guarded};
 
 fn upgraded() -> Lone {
     let mut eu = Lone::new();
-    accept(&mut eu.region, &Command::Finalize { format: Format::NEWEST });
     eu
 }
 
@@ -50,7 +49,7 @@ impl Lone {
     fn checks(&mut self, stream: &str, within: Within, strict: bool) -> String {
         let after = self.region.frontier().clone();
         let condition = Condition { after, within, strict, ..unless("#none", &[]) };
-        let text = condition.stored(Format::NEWEST).text();
+        let text = condition.stored().text();
         match self.ask(guarded(event(stream, "x"), condition)) {
             Verdict::Sequenced { .. } => {
                 let requests = self.on_their_way.last().unwrap().command.bundles()[0].bundle.look();

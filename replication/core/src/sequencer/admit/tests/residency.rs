@@ -10,7 +10,6 @@ fn rule(category: &str, holders: &str) -> Event {
 
 fn with_rules(rules: &[(&str, &str)]) -> Lone {
     let mut eu = Lone::new();
-    accept(&mut eu.region, &Command::Finalize { format: Format::NEWEST });
     eu.sequencer.set_salt_seed(SaltSeed([7; 32]));
     rules.iter().for_each(|(category, holders)| eu.append(rule(category, holders)));
     eu

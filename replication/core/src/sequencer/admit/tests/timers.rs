@@ -28,14 +28,8 @@ fn fire(id: &str, due_ms: u64) -> Vec<Event> {
     ]
 }
 
-fn finalized() -> Lone {
-    let mut eu = Lone::new();
-    accept(&mut eu.region, &Command::Finalize { format: Format::NEWEST });
-    eu
-}
-
 fn at_home() -> Lone {
-    let mut eu = finalized();
+    let mut eu = Lone::new();
     eu.append(declared("eu"));
     eu.confirm(&["us", "asia"], 1);
     eu
@@ -88,7 +82,7 @@ fn a_timer_ends_once_also_while_its_ending_is_on_its_way() {
 #[test]
 fn a_timer_needs_the_format_a_confirmed_home_and_an_open_stream() {
     assert!(Lone::new().refusal(vec![schedule("a")]).to_string().contains("needs format 4"));
-    let mut eu = finalized();
+    let mut eu = Lone::new();
     assert!(eu.refusal(vec![schedule("a")]).to_string().contains("homes declare account eu"));
     assert_eq!(eu.refusal(vec![cancel("a")]).timer_state(), Some(TimerState::Unknown));
     eu.append(declared("eu"));
@@ -124,7 +118,7 @@ fn the_last_home_keeps_the_timers_once_all_regions_know_of_its_end() {
     assert!(eu.refusal(vec![schedule("b")]).to_string().contains("has no home"));
     assert!(is_sequenced(&eu.verdict(fire("a", NOW))));
 
-    let mut eu = finalized();
+    let mut eu = Lone::new();
     let changes =
         [declared("us"), ended(2)].map(|one| Request { producer: None, events: vec![one] });
     eu.import(Author::new(origin("us")).write(at(0), Context::new(), &changes));
@@ -158,7 +152,7 @@ fn a_cancellation_of_any_timer_ends_those_that_wait_and_its_copy_ends_none() {
         let ids = ids.map(|event| timer::parts(event.stream).unwrap().1);
         Vec::from_iter(ids.filter(|id| *id != timer::ANY)).join(" ")
     };
-    assert_eq!(ended(&mut finalized(), vec![any("*")]), "", "the stream has no home");
+    assert_eq!(ended(&mut Lone::new(), vec![any("*")]), "", "the stream has no home");
     let eu = &mut at_home();
     ["a", "b", "c", "d"].into_iter().for_each(|id| eu.append(schedule(id)));
     assert_eq!(ended(eu, vec![any("a"), any("a"), any("unknown")]), "a");

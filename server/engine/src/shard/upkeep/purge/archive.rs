@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::errors::causes;
-use anabranch_core::format::Feature;
 use anabranch_core::retention::Deleted;
 use anabranch_core::{Context, Origin, Stamp};
 use anabranch_log::store::{
@@ -112,14 +111,6 @@ impl Purging {
         }
         if !is_behind {
             self.ask(archive, Archiver::patrol).await?;
-        }
-        if !state.region(|region| region.format().allows(Feature::PARTS)) {
-            let is_due = self
-                .due_segments(archive)
-                .await?
-                .iter()
-                .any(|end| !self.machine.log.is_archived(end.entry - 1));
-            return if is_due { Err(ArchiveError::Unfinalized.into()) } else { Ok(false) };
         }
         // Such a node passes through earlier incarnations, whose folders may belong to another installation.
         if self.raft.is_catching_up() {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anabranch_core::Context;
 use anabranch_core::atlas::members::Status;
-use anabranch_core::format::Feature;
 use anabranch_core::purge::Garbage;
 use anabranch_core::region::Region;
 use tokio::time::Instant;
@@ -50,11 +49,9 @@ impl Ripening {
     }
 }
 
-/// Returns true if the format and the members allow a purge. The log does not say what a guest holds.
+/// Returns true if the members allow a purge. The log does not say what a guest holds.
 pub(super) fn may_purge(region: &Region) -> bool {
-    region.format().allows(Feature::PURGING)
-        && region.is_member()
-        && region.membership().with(Status::Guest).next().is_none()
+    region.is_member() && region.membership().with(Status::Guest).next().is_none()
 }
 
 /// Returns the events that every region which may still write has confirmed.

@@ -55,7 +55,7 @@ fn upload(
     node.restart();
     let life = Origin { incarnation: Incarnation(77), ..life() };
     let mut parts = FirstParts::new(node.store.archiver().unwrap(), life, 5);
-    let mut writer = node.store.begin_snapshot(Format::NEWEST).unwrap();
+    let mut writer = node.store.begin_snapshot().unwrap();
     let (early, late) = commands.split_at(commands.len() / 2);
     archive.set_down(true);
     assert!(matches!(parts.push(&mut writer, early), Err(ArchiveError::Unreachable(_))));
@@ -78,7 +78,7 @@ fn a_node_takes_the_first_parts_by_their_names_while_the_archive_is_down() {
     archive.set_down(true);
     let last = giver.store.id_of(giver.applied).unwrap().unwrap();
     let install = |node: &Node| {
-        let mut writer = node.store.begin_snapshot(Format::NEWEST).unwrap();
+        let mut writer = node.store.begin_snapshot().unwrap();
         writer.leave_in_archive(names.clone()).unwrap();
         writer.defer_index();
         recent.iter().for_each(|command| writer.push(command).unwrap());

@@ -225,7 +225,7 @@ impl Node {
 
     /// Takes the snapshot of another node.
     pub fn install(&mut self, giver: &Self) {
-        let mut writer = self.store.begin_snapshot(Format::NEWEST).unwrap();
+        let mut writer = self.store.begin_snapshot().unwrap();
         let mut commands = giver.store.commands(giver.applied + 1);
         if let Some((parts, summaries)) =
             giver.store.describe_archived().filter(|_| self.store.can_read_archive())
