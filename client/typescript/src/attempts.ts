@@ -33,8 +33,6 @@ const ASK_ELSEWHERE = ["inactive", "notMember"];
 const OF_THE_HOME = ["homeUnreachable", "notHome", "homeUnconfirmed"];
 /** Reasons that a working region also gives while a home does not work. The empty one stands for no answer. */
 const MAYBE_OF_THE_HOME = ["", "unknown", "notLeader"];
-/** Fields that hold a query or a condition. Only a node that is too old to see those refuses such a field. */
-const QUERY_FIELDS = /^(target|expectations\[\d+\]\.expected)$/;
 /** Longest wait for the status of a region that is about to be left. */
 const STATUS_WITHIN_MS = 3000;
 /** Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down. */
@@ -180,9 +178,7 @@ export class Attempts {
     } else if (code !== Code.UNAVAILABLE && code !== Code.RESOURCE_EXHAUSTED) {
       if (refusal.invalid?.field.startsWith("timer.")) throw this.outcome(new TimerRefused(refusal.invalid.problem, refusal));
       const Kind = KINDS[reason] ?? (code === Code.NOT_FOUND ? NoDefinition : Refused);
-      const isTooOld = QUERY_FIELDS.test(refusal.invalid?.field ?? "");
-      const hint = isTooOld ? "; queries and conditions need nodes of release 0.3.0 or later" : "";
-      throw this.outcome(new Kind(details + hint, refusal));
+      throw this.outcome(new Kind(details, refusal));
     }
     // Waiting does not repair damaged data, so each node is asked only once.
     const damaged = code === Code.DATA_LOSS;

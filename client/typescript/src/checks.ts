@@ -155,7 +155,7 @@ export const handOver = scoped(shape({ stream: text, category: text, to: text, e
 // An event that was read may be appended again, or lend its id and metadata to a new one.
 const event: Fields<Event> = {
   stream: text, type: text, payload: bytes, metadata, id: text, tags: texts,
-  region: text, unixMs: count, revision: count, position: count, json: callable, dot, outcome: text, standing: text,
+  region: text, unixMs: count, revision: count, position: count, json: callable, dot, outcome: text,
   isForgotten: flag, withheld: object,
 };
 export const eventOptions = shape({ ...event, subject: text });

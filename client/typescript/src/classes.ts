@@ -18,12 +18,7 @@ export class Classes {
   }
 
   /** Moves a category or a stream to another home. With `epoch`, only if that is the next epoch. */
-  move(change: Scope & { to: string; epoch?: number }): Promise<void> {
-    return this.handOver(change);
-  }
-
-  /** Earlier name of `move`. */
-  async handOver(change: Scope & { to: string; epoch?: number }): Promise<void> {
+  async move(change: Scope & { to: string; epoch?: number }): Promise<void> {
     check.handOver("change", change);
     await this.calls.writeHere(Service.HandOver, change);
   }

@@ -7,7 +7,7 @@ import * as check from "./checks.js";
 import { Classes } from "./classes.js";
 import { Conflicts } from "./conflicts.js";
 import { toDot } from "./dots.js";
-import { Refused, RegionsShort, Unknown } from "./errors.js";
+import { Refused, RegionsShort } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
 import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
 import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
@@ -137,9 +137,6 @@ export class Client {
     const regions = options.regions ?? 1;
     const request = { name, events: events.map(toWire), id: randomBytes(16), regions };
     const answer = await this.calls.writeHere(Transactions.Prepare, request);
-    if (Math.max(answer.regions, 1) < regions) {
-      throw new Unknown("the transaction is in doubt, but nodes before release 0.4.0 do not wait for other regions");
-    }
     return answer.ticket;
   }
 
@@ -200,9 +197,6 @@ export class Client {
     for await (const batch of this.batches(options, options.backwards)) {
       for (const each of batch.events) events.push(toEvent(each));
       if (batch.cursor.length > 0) cursor = batch.cursor;
-    }
-    if (options.backwards && cursor.length === 0) {
-      throw new TypeError("a backward read has no cursor at a node before release 0.4.0");
     }
     return { events, cursor };
   }
@@ -309,9 +303,8 @@ export class Client {
     // A subclass that replaces one of the two steps must see it.
     const fitsOneCall = regions.all.length === 1 && observed == null && !operations.some(dependsOnState) &&
       this.prepare === Client.prototype.prepare && this.append === Client.prototype.append;
-    if (fitsOneCall && regions.own.format.allowsOperate) return this.write([], rest, { stream, operations: toTexts(operations) });
+    if (fitsOneCall) return this.write([], rest, { stream, operations: toTexts(operations) });
     const prepared = await this.prepare(stream, operations, observed);
-    if (fitsOneCall) regions.own.format.refresh(regions.own.current);
     return this.append([prepared], rest);
   }
 
@@ -396,10 +389,7 @@ export class Client {
   /** Replaces the rule of a stream or a category. */
   async setRetention(rule: RetentionRule): Promise<void> {
     check.retentionRule("rule", rule);
-    const answer = await this.calls.write(Retention.SetRule, { rule });
-    if (rule.maxIdleMs !== undefined && !answer.hasMaxIdle) {
-      throw new Error("maxIdleMs is unknown to the node's release, which has set the rule without it");
-    }
+    await this.calls.write(Retention.SetRule, { rule });
   }
 
   /** Returns the rules of retention that apply. */
@@ -455,11 +445,6 @@ export class Client {
 
   /** Returns the calls that manage the homes of categories. */
   homes(): Classes {
-    return this.classes();
-  }
-
-  /** Earlier name of `homes`. */
-  classes(): Classes {
     return new Classes(this.calls);
   }
 

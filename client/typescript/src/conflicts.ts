@@ -37,8 +37,6 @@ export interface FoundConflict {
   policy: string;
   /** Outcome for `events`. */
   outcome?: Standing;
-  /** Earlier name of `outcome`. */
-  standing?: Standing;
   winner?: Dot;
   /** Place after this conflict, for `Conflicts.feed`. */
   cursor: Uint8Array;
@@ -114,7 +112,6 @@ function toConflicts(page: ListConflictsResponse__Output): FoundConflict[] {
     against: against.map(toRun),
     policy,
     outcome: STANDINGS[standing],
-    standing: STANDINGS[standing],
     winner: winner ? toDot(winner.origin!, winner.seq) : undefined,
     cursor,
     token: page.sessionToken,

@@ -3,7 +3,6 @@ import { isIP } from "node:net";
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { Client as Node, credentials, Metadata } from "@grpc/grpc-js";
 import { Appender } from "./appender.js";
-import { Format } from "./format.js";
 import type { AppendRequest } from "./generated/anabranch/v1/AppendRequest.js";
 import type { OperateRequest } from "./generated/anabranch/v1/OperateRequest.js";
 import { Aggregates, Events } from "./rpc.js";
@@ -58,7 +57,6 @@ export class Nodes {
   readonly reads = new Set<{ cancel(): void }>();
   readonly watchdog: Watchdog;
   readonly appenders: Map<Node, Appenders>;
-  readonly format = new Format();
   current: Node;
 
   constructor(readonly name: string, endpoints: string[], options: ClientOptions, patienceMs: number) {

@@ -1,7 +1,6 @@
 // Lag and problem of one copy of a projection, for the application, the log and `anabranch workers`.
 import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { status as Code, type ServiceError } from "@grpc/grpc-js";
 import type { ReportRequest } from "./generated/anabranch/v1/ReportRequest.js";
 import type { ProjectionProblem, ProjectionStatus } from "./projection.js";
 import type { Regions } from "./regions.js";
@@ -62,8 +61,7 @@ export class Monitor {
       const node = all[(all.indexOf(current) + failures) % all.length];
       try {
         await unary(node, Workers.Report, { ...copy, ...toWire(this.status()) }, REPORT_EVERY_MS);
-      } catch (error) {
-        if ((error as ServiceError).code === Code.UNIMPLEMENTED) return;
+      } catch {
         failures += 1;
       }
       if (isLast) return;

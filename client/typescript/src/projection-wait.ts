@@ -2,7 +2,7 @@
 import * as check from "./checks.js";
 import type { Client } from "./client.js";
 import { type Connection, Database, Interrupted, Limits, type Steps } from "./database.js";
-import { Behind, Invalid, Refused, Unavailable } from "./errors.js";
+import { Behind, Invalid, Unavailable } from "./errors.js";
 import { onCommit } from "./projection-commits.js";
 import type { Tables } from "./projection-copy.js";
 import { decoded, FORGOTTEN, type Place, Rows, successorOf } from "./projection-rows.js";
@@ -31,15 +31,8 @@ export function includesEvents(selection: Selection): Includes {
   const target = category == null ? { all: {} } : { category };
   return async (client, cursor) => {
     const place = { cursor: cursor.length > 0 ? cursor : undefined, sessionToken: await client.sessionToken() };
-    try {
-      const read = { ...target, ...place, filter: { types }, upcast, order: "ORDER_REGIONAL" as const };
-      return (await client["calls"].ask(Events.Includes, { read })).answer.includesSession;
-    } catch (error) {
-      // UNIMPLEMENTED has no reason. If another refusal has none, the read meets it too.
-      if (!(error instanceof Refused) || error.refusal.reason || error instanceof Unavailable) throw error;
-    }
-    // A node of release 0.4.0 can only tell that no event at all is left.
-    return (await client.readWithCursor({ ...selection, cursor, limit: 1, payloadsRequired: false })).events.length === 0;
+    const read = { ...target, ...place, filter: { types }, upcast, order: "ORDER_REGIONAL" as const };
+    return (await client["calls"].ask(Events.Includes, { read })).answer.includesSession;
   };
 }
 

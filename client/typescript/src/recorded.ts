@@ -41,7 +41,7 @@ export function toEvent(bytes: Buffer): Event {
   if (tags.length > 1) tags.sort();
   const json = parser(payload);
   const event: Event = { stream, type, payload, metadata, id, region: dot.region, unixMs, revision, position, dot, json, tags };
-  if (standing !== undefined) event.outcome = event.standing = STANDINGS[standing];
+  if (standing !== undefined) event.outcome = STANDINGS[standing];
   if ("$forgotten" in metadata) event.isForgotten = true;
   if (type === "$withheld" && type in metadata) markWithheld(event);
   return event;

@@ -44,9 +44,6 @@ export type OnStart = (call: { cancel(): void }) => void;
 /** Trailer with the details of a failure. */
 export const STATUS_DETAILS = "grpc-status-details-bin";
 
-/** Nodes of release 0.3.0 have no `Invalid.withheld`, and put its facts into this text. */
-const WITHHELD_IN_0_3 = /^this region does not hold the payloads of (.*); ask one of their holders: (\S+)$/s;
-
 /** Makes one attempt of a call that has one answer. */
 export function unary<R, A>(
   node: Node, method: Method<R, A>, request: R, timeoutMs: number, metadata = new Metadata(), onStart?: OnStart,
@@ -66,11 +63,5 @@ export function refusalOf(error: unknown): Refusal {
   const status = (error as ServiceError).metadata?.get(STATUS_DETAILS)[0];
   const details = status ? decode<Status>("Status", status as Buffer).details : [];
   const detail = details.find((each) => each.url.endsWith("/anabranch.v1.Refusal"));
-  const refusal = detail ? decode<Refusal>("anabranch.v1.Refusal", detail.value) : {};
-  const wrong = refusal.invalid;
-  if (wrong?.field === "residency" && !wrong.withheld) {
-    const facts = WITHHELD_IN_0_3.exec(wrong.problem);
-    wrong.withheld = facts && { stream: facts[1], holders: facts[2].split(",") };
-  }
-  return refusal;
+  return detail ? decode<Refusal>("anabranch.v1.Refusal", detail.value) : {};
 }

@@ -44,6 +44,8 @@ export class DevStore {
   static async start(options: DevStoreOptions = {}): Promise<DevStore> {
     check.devStoreOptions("options", options);
     const ports = options.port == null ? [...PORTS] : [options.port];
+    // Another program may take a port at any time, so each failure leads to other ports.
+    const deadline = performance.now() + START_WITHIN_MS;
     for (;;) {
       const [port] = ports.splice(randomInt(ports.length), 1);
       const store = new DevStore(options.binary || process.env.ANABRANCH || "anabranch", port);
@@ -54,7 +56,7 @@ export class DevStore {
       }
       if (!problem) return store;
       await store.close();
-      if (ports.length === 0 || !problem.includes("in use")) throw new Error(`anabranch dev did not start: ${problem}`);
+      if (ports.length === 0 || performance.now() >= deadline) throw new Error(`anabranch dev did not start: ${problem}`);
     }
   }
 
@@ -117,12 +119,7 @@ export class DevStore {
 
   /** Force-removes a region that is killed or cut off, for good. Events that only it holds are lost. */
   remove(region: string): Promise<void> {
-    return this.seal(region);
-  }
-
-  /** Earlier name of `remove`. */
-  seal(region: string): Promise<void> {
-    return this.command("seal", region);
+    return this.command("remove", region);
   }
 
   private command(...words: string[]): Promise<void> {

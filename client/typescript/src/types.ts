@@ -222,8 +222,6 @@ export interface Event extends Required<Omit<NewEvent, "tags">> {
   dot?: Dot;
   /** With `withConflicts`, if the event has concurrent events. */
   outcome?: Standing;
-  /** Earlier name of `outcome`. */
-  standing?: Standing;
   /** True if the payload is empty because its subject is forgotten. */
   isForgotten?: boolean;
   /** Set if the event is a placeholder. */

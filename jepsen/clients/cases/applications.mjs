@@ -254,7 +254,7 @@ async function checkCancellations() {
 
 async function checkDevStore(store) {
   const admin = store.client("eu", { timeoutMs: 60_000 });
-  await admin.classes().declare("trial", "eu");
+  await admin.homes().declare("trial", "eu");
   const timers = [["trial-1", 14], ["trial-1", 7], ["trial-1", 30], ["trial-2", 1]];
   await admin.append(timers.map(([stream, days]) => schedule(event(stream, "Due", days), `in-${days}`, { afterMs: days * 864e5 })));
   await store.fireTimers(14 * 864e5, { stream: "trial-1" });

@@ -265,7 +265,7 @@ def check_cancellations() -> None:
 def check_dev_store() -> None:
     with DevStore(master_key=True, login=True) as store:
         admin = store.client(timeout=60)
-        admin.classes().declare("trial", "eu")
+        admin.homes().declare("trial", "eu")
         timers = [("trial-1", 14), ("trial-1", 7), ("trial-1", 30), ("trial-2", 1)]
         admin.append([schedule(event(stream, "Due", days), f"in-{days}", after=timedelta(days)) for stream, days in timers])
         store.fire_timers(timedelta(days=14), stream="trial-1")

@@ -86,7 +86,7 @@ def check_applications(cluster: Cluster, program: str, file: Path | str) -> None
 def check_with_mocks(program: str, extension: str) -> None:
     for name, result in [
         ("sessions", "large session tokens are combined in time"),
-        ("retries", "a prepare says when it was first sent, and notices a node that does not wait for regions"),
+        ("retries", "a prepare says when it was first sent"),
     ]:
         check_output([program, HERE / f"{name}.{extension}"], timeout=SOON)
         print(f"ok  {result}")

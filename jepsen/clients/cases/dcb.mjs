@@ -69,8 +69,8 @@ for (const slip of [
 }
 
 const course = tagged("x", "pupil");
-await eu.classes().declare("pupil", "us");
-assert.deepEqual(await eu.classes().awaitAll("pupil", 60_000), []);
+await eu.homes().declare("pupil", "us");
+assert.deepEqual(await eu.homes().awaitAll("pupil", 60_000), []);
 const moved = await away.append([{ stream: "pupil-0", type: "A" }], { condition: { query: course, strict: true } });
 assert.equal(moved.region, "eu");
 

@@ -71,8 +71,8 @@ for slip in [
     with raises(TypeError, "must be|is None|needs"):
         slip()
 
-eu.classes().declare("pupil", "us")
-assert eu.classes().await_all("pupil", 60) == []
+eu.homes().declare("pupil", "us")
+assert eu.homes().await_all("pupil", 60) == []
 assert away.append([NewEvent("pupil-0", "A")], condition=Condition(tagged("x", "pupil"), strict=True)).region == "eu"
 
 

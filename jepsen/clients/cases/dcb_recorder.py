@@ -77,6 +77,6 @@ class Own(unittest.TestCase):
         self.assertRaisesRegex(Invalid, "home", Recorder(eu, "loose-1").append, [EVENT], DCBAppendCondition())
 
 
-eu.classes().declare("dcb", "eu")
-assert eu.classes().await_all("dcb", 60) == []
+eu.homes().declare("dcb", "eu")
+assert eu.homes().await_all("dcb", 60) == []
 unittest.main(argv=sys.argv[:1])

@@ -14,8 +14,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import grpc
-from anabranch.v1.events_pb2 import ReadRequest, ReadResponse
 from cluster import SOON, eventually
 from projection_bench import HERE, Bench, Model
 
@@ -200,38 +198,6 @@ def forgetting(bench: Bench, model: Model, subject: str) -> str:
     return f"UPDATE anabranch_cursors SET cursor = '{base64.b64encode(cursor).decode()}' WHERE name = '{model.name}:forgotten'"
 
 
-def nodes_without_the_newest_calls_suffice(bench: Bench, kind: str) -> None:
-    reports = []
-
-    def read(request: ReadRequest, _: grpc.ServicerContext) -> Iterator[ReadResponse]:
-        if not request.cursor:
-            one = {"stream": "old-1", "payload": b'"one"', "id": bytes(16), "dot": {"origin": {"region": "eu"}, "seq": 1}}
-            yield ReadResponse(batch={"events": [one]}, cursor=b"after")
-        while request.follow:
-            yield ReadResponse(caught_up={}, cursor=b"after")
-            time.sleep(0.3)
-
-    def report(request: bytes, context: grpc.ServicerContext) -> None:
-        reports.append(request)
-        context.abort(grpc.StatusCode.UNIMPLEMENTED, "")
-
-    node = grpc.server(ThreadPoolExecutor(8))
-    reading = grpc.unary_stream_rpc_method_handler(read, ReadRequest.FromString, ReadResponse.SerializeToString)
-    node.add_registered_method_handlers("anabranch.v1.Events", {"Read": reading})
-    node.add_registered_method_handlers("anabranch.v1.Cluster", {"Status": grpc.unary_unary_rpc_method_handler(lambda *_: b"")})
-    node.add_registered_method_handlers("anabranch.v1.Workers", {"Report": grpc.unary_unary_rpc_method_handler(report)})
-    url = f"http://127.0.0.1:{node.add_insecure_port('127.0.0.1:0')}"
-    node.start()
-    bench.callback(node.stop, 0)
-    model = bench.model(bench.tables(kind), "a", process=bench.spawn(url))
-    model.do("rebuild")
-    model.fails("wait", "00", 0.5, error="Behind")
-    model.started().do("wait", "00", SOON)
-    eventually("it reports", lambda: reports)
-    model.do("stop")
-    assert len(reports) == 1 and model.tables.notes(model.name) == ["one"]
-
-
 def lost_events(bench: Bench, kind: str) -> Iterator[tuple[str, str]]:
     """Yields a fault and its region. All benches take each step together."""
     tables, ada = bench.tables(kind), f"{bench.category}.ada"
@@ -297,7 +263,6 @@ CHECKS: list[tuple[Callable[[Bench, str], None], list[str]]] = [
     (forgetting_erases_rows, KINDS),
     (forgetting_needs_a_permission, ["sqlite"]),
     (a_payload_is_not_applied_after_another_copy_has_forgotten_it, ["postgres"]),
-    (nodes_without_the_newest_calls_suffice, ["sqlite"]),
 ]
 
 

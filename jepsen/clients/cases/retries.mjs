@@ -18,8 +18,6 @@ node.addService(Transactions, {
 const port = await promisify(node.bindAsync.bind(node))("127.0.0.1:0", grpc.ServerCredentials.createInsecure());
 const client = new Client([`http://127.0.0.1:${port}`], { timeoutMs: 60_000, attemptTimeoutMs: 30_000 });
 await client.prepareTransaction("sink", [event("total-1", "Counted", {})]);
-const replicated = client.prepareTransaction("sink", [event("total-1", "Counted", {})], { regions: 2 });
-await assert.rejects(replicated, { name: "Unknown", message: /before release 0.4.0/ });
 client.close();
 node.forceShutdown();
 const [first, retry] = asked;

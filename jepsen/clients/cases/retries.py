@@ -1,11 +1,8 @@
-"""The retry of a prepare has the id of the first attempt, and its age. The node is a mock that loses its first answer.
-
-Like release 0.3.0, it does not wait for other regions.
-"""
+"""The retry of a prepare has the id of the first attempt, and its age. The node is a mock that loses its first answer."""
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
-from anabranch import Client, Unknown, event
+from anabranch import Client, event
 from anabranch.v1.transactions_pb2 import PrepareTransactionRequest
 
 asked: list[PrepareTransactionRequest] = []
@@ -24,14 +21,8 @@ port = node.add_insecure_port("127.0.0.1:0")
 node.start()
 client = Client([f"http://127.0.0.1:{port}"], timeout=60, attempt_timeout=30)
 client.prepare_transaction("sink", [event("total-1", "Counted", {})])
-try:
-    client.prepare_transaction("sink", [event("total-1", "Counted", {})], regions=2)
-except Unknown as error:
-    assert "before release 0.4.0" in str(error)
-else:
-    raise AssertionError("one region passes for two")
 client.close()
 node.stop(None)
-first, retry, _ = asked
+first, retry = asked
 assert (first.first_sent_ms_ago, first.id) == (0, retry.id)
 assert retry.first_sent_ms_ago > 0

@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import { promisify } from "node:util";
 import { Appender } from "../../../client/typescript/dist/appender.js";
 import { Client, event } from "../../../client/typescript/dist/index.js";
-import { Aggregates, Cluster, Events } from "../../../client/typescript/dist/rpc.js";
+import { Aggregates, Events } from "../../../client/typescript/dist/rpc.js";
 
 const grpc = createRequire(new URL("../../../client/typescript/", import.meta.url))("@grpc/grpc-js");
 const { INVALID_ARGUMENT, UNAVAILABLE, UNIMPLEMENTED } = grpc.status;
@@ -13,7 +13,6 @@ const one = (type, data = {}) => [event("cart-1", type, data)];
 /** The type of an event tells the node what to do. `asked` has each request, with the name of its method. */
 class MockNode {
   asked = [];
-  format = 5;
   hasAppendMany = true;
   sharedCalls = 0;
   #held = [];
@@ -28,7 +27,6 @@ class MockNode {
       Append: noted("Append", (request, done) => this.#append(request, done)),
       AppendMany: (call) => this.#appendMany(call),
     });
-    this.#server.addService(Cluster, { Status: (_, done) => done(null, { format: this.format }) });
     this.#server.addService(Aggregates, {
       Prepare: noted("Prepare", ({ stream }, done) => done(null, { event: { stream, type: "Prepared" } })),
       Operate: noted("Operate", ({ operations: { stream }, firstSentMsAgo }, done) => {
@@ -126,12 +124,7 @@ async function checkOperations(node, client) {
     await client.operate("cart-1", operations, options);
     return node.asked[length].method;
   };
-  assert.equal(await firstMethod(increment), "Prepare");
-  if (node.format < 5) {
-    for (let nth = 0; nth < 20; nth++) assert.equal(await firstMethod(increment), "Prepare");
-    return;
-  }
-  while ((await firstMethod(increment)) !== "Operate");
+  assert.equal(await firstMethod(increment), "Operate");
   await client.operate("cart-1", increment, { expect: { "cart-1": 4 }, regions: 2, ownRightsOnly: true });
   const { operations, expectations, regions, ownRightsOnly } = node.asked.at(-1);
   assert.deepEqual([`${operations.sessionToken}`, expectations[0].revision, regions, ownRightsOnly], ["token", 4, 2, true]);
@@ -149,5 +142,4 @@ async function checkOperations(node, client) {
 
 export async function checkSharing() {
   for (const check of [checkOutcomes, checkWithoutAppendMany, checkNewToken, checkOperations]) await withNode(check);
-  await withNode((node, client) => checkOperations(Object.assign(node, { format: 4 }), client));
 }

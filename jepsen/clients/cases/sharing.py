@@ -9,9 +9,8 @@ from typing import Any
 import grpc
 from anabranch import Appended, AsyncClient, Client, Conflict, Unknown, event
 from anabranch._shared import BYTES_MAX, SHARE_FROM
-from anabranch.v1 import aggregates_pb2, cluster_pb2, events_pb2, groups_pb2
+from anabranch.v1 import aggregates_pb2, events_pb2, groups_pb2
 from anabranch.v1.aggregates_pb2_grpc import AggregatesServicer, add_AggregatesServicer_to_server
-from anabranch.v1.cluster_pb2_grpc import ClusterServicer, add_ClusterServicer_to_server
 from anabranch.v1.events_pb2_grpc import EventsServicer, add_EventsServicer_to_server
 from anabranch.v1.groups_pb2_grpc import GroupsServicer, add_GroupsServicer_to_server
 from google.rpc.status_pb2 import Status
@@ -21,12 +20,11 @@ SOON = 60
 INCREMENT = [{"field": "n", "do": "increment", "by": 1}]
 
 
-class Node(EventsServicer, AggregatesServicer, ClusterServicer, GroupsServicer):
+class Node(EventsServicer, AggregatesServicer, GroupsServicer):
     """The stream of a request tells it what to do. `asked` has each request, with the name of its method."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[str, Any]] = []
-        self.format = 4
         self.shares = True
         self.holding = threading.Semaphore(0)
         self.released = threading.Event()
@@ -80,9 +78,6 @@ class Node(EventsServicer, AggregatesServicer, ClusterServicer, GroupsServicer):
         self.asked.append(("Prepare", request))
         return aggregates_pb2.PrepareResponse(event={"type": "$operations"})
 
-    def Status(self, *_: Any) -> Any:
-        return cluster_pb2.StatusResponse(format=self.format)
-
     def Fetch(self, request: Any, _: Any) -> Any:
         given, self.deliveries = self.deliveries[: request.credits], self.deliveries[request.credits :]
         return groups_pb2.FetchResponse(deliveries=given)
@@ -98,10 +93,7 @@ class WithNode(unittest.TestCase):
     def setUp(self) -> None:
         self.node = Node()
         server = grpc.server(ThreadPoolExecutor(64))
-        for add in [
-            add_EventsServicer_to_server, add_AggregatesServicer_to_server, add_ClusterServicer_to_server,
-            add_GroupsServicer_to_server,
-        ]:
+        for add in [add_EventsServicer_to_server, add_AggregatesServicer_to_server, add_GroupsServicer_to_server]:
             add(self.node, server)
         self.endpoints = [f"http://127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"]
         server.start()
@@ -188,24 +180,17 @@ class SharedAppends(WithNode):
 
 
 class Operations(WithNode):
-    def test_one_call_once_all_nodes_know_the_producer(self) -> None:
-        for _ in range(3):
-            self.operate("cart-1")
-        self.assertEqual(self.node.methods(), ["Prepare", "Append", "Operate", "Operate"])
-
-    def test_two_calls_with_earlier_releases(self) -> None:
-        self.node.format = 3
-        for _ in range(2):
-            self.operate("cart-1")
-        self.assertEqual(self.node.methods(), ["Prepare", "Append"] * 2)
+    def test_one_call_has_the_expectations(self) -> None:
+        self.operate("cart-1")
+        self.operate("cart-1", expect={"cart-1": 4})
+        self.assertEqual([[each.revision for each in request.expectations] for _, request in self.node.asked], [[], [4]])
+        self.assertEqual(self.node.methods(), ["Operate"] * 2)
 
     def test_two_calls_if_a_retry_could_give_another_event(self) -> None:
-        self.operate("cart-1")
-        self.operate("cart-1", expect={"cart-1": 0})
         self.operate("cart-1", observed=b"token")
         self.operate("cart-1", retry_elsewhere=True)
         self.client.operate("cart-1", [{"field": "items", "do": "insert", "value": 1}])
-        self.assertEqual(self.node.methods(), ["Prepare", "Append"] * 5)
+        self.assertEqual(self.node.methods(), ["Prepare", "Append"] * 3)
 
     def test_two_calls_with_fallback_regions(self) -> None:
         fallback = {"us": self.endpoints}
@@ -230,8 +215,6 @@ class Operations(WithNode):
         self.assertEqual(types, ["$operations"] * 2)
 
     def test_retries_have_the_producer_and_the_age(self) -> None:
-        self.operate("cart-1")
-        self.node.methods()
         with self.assertRaises(Unknown) as raised:
             self.operate("lost", own_rights_only=True)
         self.assertRaises(Unknown, self.client.retry, raised.exception.retry_key)

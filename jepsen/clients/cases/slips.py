@@ -113,7 +113,7 @@ class Slips(unittest.TestCase):
             return next(client.read("alike-1"))
 
         made = Event(*(getattr(unused(), each.name) for each in dataclasses.fields(Event)))
-        self.assertEqual((made.id, made.region, made.tags, made.json(), made.standing), (id, "us", ["ada"], 7, None))
+        self.assertEqual((made.id, made.region, made.tags, made.json(), made.outcome), (id, "us", ["ada"], 7, None))
         views: list[Callable[[Any], object]] = [
             lambda each: each, type, repr, copy.copy, copy.deepcopy, dataclasses.asdict, dataclasses.replace,
             lambda each: list(vars(each).items()),

@@ -258,7 +258,6 @@ def main(port, project, part=None):
         os.chdir(stack.enter_context(TemporaryDirectory()))
         store = stack.enter_context(Store(int(port)))
         store.start("eu", "us")
-        eventually("the newest format is in use", lambda: store.anabranch("eu", "upgrade", "finalize").returncode == 0)
         database = Database(stack.enter_context(TemporaryDirectory()), int(port) + 8)
         database.start()
         stack.callback(database.stop)

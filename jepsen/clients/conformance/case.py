@@ -81,7 +81,7 @@ class Case:
             self._installation.start_dev(of_client.pop("regions"))
             self._perform({"do": "connect", "options": of_client}, label)
         elif name.startswith("store.") and "dev-store" in self._without:
-            self._installation.dev.command(name.removeprefix("store."), *args)
+            self._installation.dev.command("remove" if name == "store.seal" else name.removeprefix("store."), *args)
         else:
             self._check(step, args, PATIENT | options if name == "dev" else options, label)
 

@@ -43,7 +43,6 @@ class AsyncClasses:
 
     declare = awaited(Classes.declare)
     move = awaited(Classes.move)
-    hand_over = awaited(Classes.hand_over)
     end = awaited(Classes.end)
     get = awaited(Classes.get)
     await_all = awaited(Classes.await_all)
@@ -116,11 +115,7 @@ class AsyncClient:
 
     def homes(self) -> AsyncClasses:
         """Returns the calls that manage the homes of categories."""
-        return self.classes()
-
-    def classes(self) -> AsyncClasses:
-        """Earlier name of `homes`."""
-        return AsyncClasses(self._blocking.classes())
+        return AsyncClasses(self._blocking.homes())
 
     @overload
     async def update(

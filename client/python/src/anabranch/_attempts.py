@@ -9,7 +9,6 @@ that reaches the stream's home would add events to the session that the own regi
 """
 import math
 import random
-import re
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
@@ -39,16 +38,12 @@ REFUSING = {
 }
 # Only the text tells that gRPC had no connection. If gRPC changes it, the outcome is unknown, which is safe.
 NEVER_SENT = ("failed to connect to all addresses", "errors resolving")
-# Fields that hold a query or a condition. Only a node that is too old to see those refuses such a field.
-QUERY_FIELDS = re.compile(r"target|expectations\[\d+\]\.expected")
 # Reasons that a short wait at the same node does not mend.
 ASK_ELSEWHERE = {"inactive", "not_member"}
 # Reasons that concern the home of one stream or group. The region that gives them works.
 OF_THE_HOME = {"home_unreachable", "not_home", "home_unconfirmed"}
 # Reasons that a working region also gives while a home does not work. None stands for no answer.
 MAYBE_OF_THE_HOME = {None, "unknown", "not_leader"}
-# Nodes of release 0.3.0 have no `Invalid.withheld`, and put its facts into this text.
-WITHHELD_IN_0_3 = re.compile(r"this region does not hold the payloads of (.*); ask one of their holders: (\S+)", re.S)
 # A sealed region refuses a call with this metadata, because it would show lost events and no new ones.
 FALLBACK = ("anabranch-fallback", "true")
 # Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down.
@@ -68,10 +63,6 @@ def refusal_of(error: grpc.RpcError) -> Refusal:
         if key == "grpc-status-details-bin":
             for detail in Status.FromString(value).details:
                 detail.Unpack(refusal)
-    wrong = refusal.invalid
-    if wrong.field == "residency" and not wrong.HasField("withheld"):
-        if facts := WITHHELD_IN_0_3.fullmatch(wrong.problem):
-            wrong.withheld.MergeFrom(Refusal.Withheld(stream=facts[1], holders=facts[2].split(",")))
     return refusal
 
 
@@ -187,8 +178,6 @@ class Attempts:
                 self.in_doubt = True
                 self.key = self.key and replace(self.key, _endpoints=self.region.endpoints)
         elif error.code() not in (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED):
-            if QUERY_FIELDS.fullmatch(refusal.invalid.field):
-                message += "; queries and conditions need nodes of release 0.3.0 or later"
             if refusal.invalid.field.startswith("timer."):
                 raise self.outcome(TimerRefused(refusal.invalid.problem, refusal)) from None
             other = NoDefinition if error.code() == Code.NOT_FOUND else Refused

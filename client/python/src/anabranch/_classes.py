@@ -22,19 +22,12 @@ class Classes:
         await self._calls.write_here(lambda node: node.classes.Declare, request)
 
     @blocking
-    async def hand_over(
-        self, *, to: str, category: str | None = None, stream: str | None = None, epoch: int = 0
-    ) -> None:
-        """Moves a category or a stream to another home. With `epoch`, only if that is the next epoch.
-
-        `hand_over` is the earlier name of `move`.
-        """
+    async def move(self, *, to: str, category: str | None = None, stream: str | None = None, epoch: int = 0) -> None:
+        """Moves a category or a stream to another home. With `epoch`, only if that is the next epoch."""
         if (category is None) == (stream is None):
             raise TypeError("name either a stream or a category")
         request = classes_pb2.HandOverRequest(category=category, stream=stream, to=to, epoch=epoch)
         await self._calls.write_here(lambda node: node.classes.HandOver, request)
-
-    move = hand_over
 
     @blocking
     async def end(self, category: str) -> None:

@@ -16,11 +16,11 @@ from ._attempts import Attempts, refusal_of
 from ._calls import Calls, Method
 from ._classes import Classes
 from ._conflicts import Conflicts
-from ._errors import Refused, RegionsShort, Unknown
+from ._errors import Refused, RegionsShort
 from ._health import Health
 from ._member import HELD_MAX, Member
 from ._nodes import Node, Nodes
-from ._operations import Operations, Support, fit_one_call
+from ._operations import Operations, fit_one_call
 from ._process import PerProcess
 from ._query import TAG_PREFIX, Condition, EventQuery, texts, wire_condition, wire_query
 from ._recorded import event_of
@@ -73,7 +73,6 @@ class Client:
         # Each producer has one append in progress at most, so its sequences arrive in order.
         # If two processes had the same producer, the appends of one would count as retries of the other.
         self._idle_producers: PerProcess[list[events_pb2.Producer]] = PerProcess(list)
-        self._one_call = Support()
 
     def close(self) -> None:
         """Closes the connections, which the clients from `with_session` and `in_region` share."""
@@ -252,8 +251,6 @@ class Client:
             name=name, events=map(_new_event, events), id=os.urandom(16), regions=regions
         )
         answer = await self._calls.write_here(lambda node: node.transactions.Prepare, request)
-        if max(answer.regions, 1) < regions:
-            raise Unknown("the transaction is in doubt, but nodes before release 0.4.0 do not wait for other regions")
         return answer.ticket
 
     @blocking
@@ -339,8 +336,6 @@ class Client:
             request.with_cursor = True
         ends: list[bytes] = []
         events = list(self._read(request, payloads_required, ends))
-        if backwards and not ends:
-            raise ValueError("a backward read has no cursor at a node before release 0.4.0")
         return events, ends[-1] if backwards else request.cursor
 
     def follow(
@@ -487,12 +482,9 @@ class Client:
         is_plain = [getattr(each, "__func__", None) for each in (self.prepare, self.append)] == _STEPS_OF_OPERATE
         # With fallback regions, `prepare` finds a region that works, so that the write is not in doubt in a failed one.
         has_one_region = len(self._calls.regions.all) == 1
-        fits = is_plain and has_one_region and observed == b"" and fit_one_call(operations, options)
-        if fits and self._one_call.is_known:
+        if is_plain and has_one_region and observed == b"" and fit_one_call(operations, options):
             return await nested(self.append, Operations(stream, _texts_of(operations)), **options)
         prepared = await nested(self.prepare, stream, operations, observed=observed)
-        if fits:
-            await self._one_call.ask(self._calls.regions.present.current)
         return await nested(self.append, [prepared], **options)
 
     @blocking
@@ -593,9 +585,7 @@ class Client:
             if type(seconds) not in (int, float) or not seconds > 0:
                 raise ValueError(f"{name} must be a positive number of seconds, not {seconds!r}")
             setattr(rule, f"{name}_ms", _ms(seconds))
-        answer = await self._calls.write(lambda node: node.retention.SetRule, retention_pb2.SetRuleRequest(rule=rule))
-        if max_idle is not None and not answer.has_max_idle:
-            raise ValueError("max_idle is unknown to the node's release, which has set the rule without it")
+        await self._calls.write(lambda node: node.retention.SetRule, retention_pb2.SetRuleRequest(rule=rule))
 
     @blocking
     async def retention(self) -> list[retention_pb2.RetentionRule]:
@@ -648,10 +638,6 @@ class Client:
 
     def homes(self) -> Classes:
         """Returns the calls that manage the homes of categories."""
-        return self.classes()
-
-    def classes(self) -> Classes:
-        """Earlier name of `homes`."""
         return Classes(self._calls)
 
     def _read(

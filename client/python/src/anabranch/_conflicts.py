@@ -37,8 +37,8 @@ class FoundConflict:
     events: EventRun
     against: list[EventRun]
     policy: str
-    standing: Standing | None
-    """Earlier name of `outcome`."""
+    outcome: Standing | None
+    """The outcome for `events`."""
     winner: Dot | None
     cursor: bytes = field(repr=False)
     """Place after this conflict, for `Conflicts.feed`."""
@@ -46,11 +46,6 @@ class FoundConflict:
     """Events that were known, for `observed` of `Conflicts.resolve`."""
     breaching_stream: str | None = None
     """Set for a breach of a condition. `events` then begins the append, and `against` matches it in this stream."""
-
-    @property
-    def outcome(self) -> Standing | None:
-        """The outcome for `events`."""
-        return self.standing
 
 
 class Conflicts:
@@ -122,8 +117,8 @@ def _run(wire: types_pb2.EventRun) -> EventRun:
 def _conflict(wire: conflicts_pb2.Conflict, token: bytes) -> FoundConflict:
     winner = dot_of(wire.winner.origin, wire.winner.seq) if wire.HasField("winner") else None
     against = [_run(each) for each in wire.against]
-    standing = STANDINGS.get(wire.standing)
+    outcome = STANDINGS.get(wire.standing)
     return FoundConflict(
-        wire.stream, _run(wire.events), against, wire.policy, standing, winner, wire.cursor, token,
+        wire.stream, _run(wire.events), against, wire.policy, outcome, winner, wire.cursor, token,
         wire.breaching_stream or None,
     )

@@ -7,8 +7,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-import grpc
-
 from ._regions import Regions
 from ._types import Event
 from .v1.workers_pb2 import WORKER_KIND_PROJECTION, ReportRequest, WorkerProblem
@@ -95,9 +93,7 @@ class Monitor:
             node = region.all[(region.all.index(region.current) + failures) % len(region.all)]
             try:
                 node.workers.Report(_request(copy, self.status()), timeout=_REPORT_EVERY)
-            except Exception as error:
-                if isinstance(error, grpc.RpcError) and error.code() == grpc.StatusCode.UNIMPLEMENTED:
-                    return
+            except Exception:
                 failures += 1
             if is_last:
                 return

@@ -7,7 +7,7 @@ from contextvars import copy_context
 from dataclasses import replace
 
 from ._client import Client
-from ._errors import Behind, Invalid, Refused, Unavailable
+from ._errors import Behind, Invalid, Unavailable
 from ._projection_copy import Tables
 from ._projection_database import Database, Interrupted, Limits
 from ._projection_rows import FORGOTTEN, decoded
@@ -35,16 +35,8 @@ def impatient(client: Client, token: bytes = b"", within: float = _ASK_WITHIN) -
 def includes_events(selection: ReadRequest, client: Client, cursor: bytes | None) -> bool:
     read = ReadRequest(cursor=cursor, session_token=client.session_token())
     read.MergeFrom(selection)
-    try:
-        answer, _ = finish(client._calls.ask(lambda node: node.events.Includes, IncludesRequest(read=read)))
-        return bool(answer.includes_session)
-    except Refused as refused:
-        # UNIMPLEMENTED has no reason. If another refusal has none, the read meets it too.
-        if refused.reason or isinstance(refused, Unavailable):
-            raise
-    # A node of release 0.4.0 can only tell that no event at all is left.
-    read.max_events = 1
-    return not list(client._read(read, False))
+    answer, _ = finish(client._calls.ask(lambda node: node.events.Includes, IncludesRequest(read=read)))
+    return bool(answer.includes_session)
 
 
 def includes_aggregates(category: str, client: Client, cursor: bytes | None) -> bool:

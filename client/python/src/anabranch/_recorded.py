@@ -30,7 +30,7 @@ def _dot(encoded: bytes) -> Dot:
     return dot_of(dot.origin, dot.seq)
 
 
-def _standing(encoded: bytes) -> Standing | None:
+def _outcome(encoded: bytes) -> Standing | None:
     wire = _parse(encoded)
     return STANDINGS.get(wire.concurrency.standing) if wire.HasField("concurrency") else None
 
@@ -41,5 +41,5 @@ _lazy.defer(
     id=lambda encoded: UUID(bytes=_parse(encoded).id),
     region=lambda encoded: _parse(encoded).dot.origin.region,
     dot=_dot,
-    standing=_standing,
+    outcome=_outcome,
 )

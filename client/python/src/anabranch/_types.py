@@ -130,13 +130,8 @@ class Event(Lazy):
     """Place in the order that was read."""
     dot: Dot | None = field(default=None, compare=False, repr=False)
     """Set in every event from the store."""
-    standing: Standing | None = None
-    """Earlier name of `outcome`."""
-
-    @property
-    def outcome(self) -> Standing | None:
-        """With `with_conflicts`, if the event has concurrent events: `kept`, `won`, `lost` or `open`."""
-        return self.standing
+    outcome: Standing | None = None
+    """With `with_conflicts`, if the event has concurrent events: `kept`, `won`, `lost` or `open`."""
 
     @property
     def tags(self) -> list[str]:

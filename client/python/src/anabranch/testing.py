@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import tempfile
 import threading
+import time
 from contextlib import ExitStack
 from datetime import timedelta
 from pathlib import Path
@@ -44,6 +45,8 @@ class DevStore:
         self._binary = binary
         self._flags = [flag for flag, is_set in [("--master-key", master_key), ("--login", login)] if is_set]
         self._open = ExitStack()
+        # Another program may take a port at any time, so each failure leads to other ports.
+        deadline = time.monotonic() + _START_WITHIN
         for first in random.sample(_PORTS, len(_PORTS)) if port is None else [port]:
             self._port = first
             with ExitStack() as stack:
@@ -54,7 +57,7 @@ class DevStore:
                         self.admin = Login.password("admin", self._admin_password())
                     self._open = stack.pop_all()
                     return
-            if "in use" not in problem:
+            if time.monotonic() >= deadline:
                 break
         raise RuntimeError(f"anabranch dev did not start: {problem}")
 
@@ -115,11 +118,7 @@ class DevStore:
 
     def remove(self, region: str) -> None:
         """Force-removes a region that is killed or cut off, for good. Events that only it holds are lost."""
-        self.seal(region)
-
-    def seal(self, region: str) -> None:
-        """Earlier name of `remove`."""
-        self._command("seal", region)
+        self._command("remove", region)
 
     def _command(self, *words: str) -> None:
         self._run(["dev", *words, f"--port={self._port}"])

@@ -19,8 +19,8 @@ from blocking import InThreads
 from google.protobuf.message import Message
 from shop import Shop
 
-# Steps that have the earlier name of a call. The new name calls the earlier one.
-RENAMED = {"classes.hand_over": "homes.move", "store.seal": "store.remove"}
+# Steps, and owners of steps, that the client calls otherwise.
+RENAMED = {"classes": "homes", "hand_over": "move", "seal": "remove"}
 
 
 class Steps:
@@ -217,7 +217,7 @@ class Steps:
         await self.client.abort(self.ticket)
 
     async def perform(self, step: dict[str, Any]) -> object:
-        owner, _, name = RENAMED.get(step["do"], step["do"]).rpartition(".")
+        owner, _, name = (RENAMED.get(word, word) for word in step["do"].rpartition("."))
         if owner:
             target = getattr(self, owner, None) or getattr(self.client, owner)()
         else:
@@ -269,7 +269,7 @@ def plain(value: Any) -> object:
         names = ["stream", "type", "payload", "tags", "region", "withheld", "is_forgotten", "dot"]
         others = {"id": str(value.id), "metadata": dict(value.metadata), "standing": value.outcome}
         return {name: getattr(value, name) for name in names} | others
-    return vars(value)
+    return {"standing" if name == "outcome" else name: each for name, each in vars(value).items()}
 
 
 async def main() -> None:

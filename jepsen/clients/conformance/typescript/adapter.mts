@@ -182,18 +182,16 @@ const steps: Record<string, (args: any[], options: any) => unknown> = {
   abort: () => client.abort(ticket),
 };
 
-/** Steps that have the earlier name of a call. The new name calls the earlier one. */
-const RENAMED: Record<string, string> = { "classes.hand_over": "homes.move", "store.seal": "store.remove" };
+/** Steps, and owners of steps, that the client calls otherwise. */
+const RENAMED: Record<string, string> = { classes: "homes", hand_over: "move", seal: "remove" };
 
 async function perform(step: { do: string; args: unknown[]; options: object }): Promise<unknown> {
   const entries = Object.entries(step.options).map(([name, value]) =>
     TIMES[name] ? [TIMES[name], value * 1000] : [camel(name), value]);
   const options = Object.fromEntries(entries);
   if (steps[step.do]) return steps[step.do](step.args, options);
-  const [name, owner = "client"] = (RENAMED[step.do] ?? step.do).split(".").reverse();
-  const owners: Record<string, any> = {
-    client, shop, store, homes: client.homes(), classes: client.classes(), conflicts: client.conflicts(),
-  };
+  const [name, owner = "client"] = step.do.split(".").map((word) => RENAMED[word] ?? word).reverse();
+  const owners: Record<string, any> = { client, shop, store, homes: client.homes(), conflicts: client.conflicts() };
   const result = owners[owner][camel(name)](...step.args, entries.length > 0 ? options : undefined);
   return result[Symbol.asyncIterator] ? all(result) : result;
 }
@@ -214,9 +212,8 @@ function plain(value: unknown): unknown {
   if (Buffer.isBuffer(value)) return value.toString();
   if (Array.isArray(value)) return value.map(plain);
   if (typeof value !== "object" || !value) return value ?? null;
-  const { outcome, standing } = value as Record<string, unknown>;
-  if (outcome !== standing) throw new Error("the outcome differs from the standing");
-  return Object.fromEntries(Object.entries(value).map(([name, each]) => [snake(name), plain(each)]));
+  const fields = Object.entries(value).map(([name, each]) => [name === "outcome" ? "standing" : snake(name), plain(each)]);
+  return Object.fromEntries(fields);
 }
 
 for await (const line of createInterface({ input: process.stdin })) {
