@@ -151,7 +151,7 @@ class Regions:
         assert done.returncode == 0, done
 
     def seal(self, region: str, by: str, flags: str = "") -> None:
-        eventually(f"{region} is sealed", lambda: self.operate(by, f"regions seal {region} {flags}").returncode == 0)
+        eventually(f"{region} is sealed", lambda: self.operate(by, f"regions remove {region} {flags}").returncode == 0)
 
     def destroy(self, region: str) -> None:
         """Kills a region and deletes its data. Its nodes get new ids."""

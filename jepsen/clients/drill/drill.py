@@ -74,7 +74,7 @@ class Drill:
                     world.insist(self.home, "kafka", "create", kind + name, f"--partitions={partitions}", *safely)
             else:
                 homed = "kurrentdb*" if kind == "kurrentdb" else f"{kind}ledger*"
-                world.insist(self.home, "classes", "declare", homed, self.home, "--wait")
+                world.insist(self.home, "homes", "declare", homed, self.home, "--wait")
         # The first copy of an application creates its group, so the group's home is lost together with the others.
         for each in self.instances:
             if each.name == self.home:
@@ -117,7 +117,7 @@ class Drill:
 
     def renew(self, region: str, successor: str) -> None:
         self.say(f"renew {region} in {successor}")
-        self.world.insist(successor, "regions", "renew", region, "--within", "60", operator=True)
+        self.world.insist(successor, "regions", "rebuild", region, "--within", "60", operator=True)
         self.world.start(region)
         self.move_pinned(region, region)
 
@@ -136,7 +136,7 @@ class Drill:
         self.losses.append(Loss(region, began, time.monotonic(), region == self.home, is_recovered))
         self.troubles.finish()
         self.say(f"seal {region} in {successor}")
-        world.insist(successor, "regions", "seal", region, operator=True)
+        world.insist(successor, "regions", "remove", region, operator=True)
         self.home = successor if region == self.home else self.home
         self.move_pinned(region, successor)
         world.heal()
@@ -144,7 +144,7 @@ class Drill:
         if is_recovered:
             self.say(f"recover {region}")
             world.start_node(region, 1)
-            world.insist(successor, "regions", "recover", "--from", world.endpoint(region), "--user", "root")
+            world.insist(successor, "regions", "recover-events", "--from", world.endpoint(region), "--user", "root")
         world.guests.add(region)
         world.destroy(region)
         world.start_node(region, 1)

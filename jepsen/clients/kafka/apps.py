@@ -69,7 +69,7 @@ def quix_moves_to_another_region_and_counts_exactly(world):
         asia.append("visit", numbered("while it stops", 100))
     us.anabranch("kafka", "move", "counter", "us")
     for category in ["totals", "changelog__counter~~visit~~default"]:
-        eu.anabranch("classes", "hand-over", category, "us")
+        eu.anabranch("homes", "move", category, "us")
     us.append("visit", numbered("later", 100))
     with count(us) as wait:
         wait("all events are counted", lambda: size(us, "totals") >= 500)

@@ -21,7 +21,7 @@ class Renewable(Cluster):
     def renew(self, region: str, by: str) -> None:
         self.destroy(region)
         self.start_node(region, 1)
-        eventually(f"{region} is renewed", lambda: self.operate(by, f"regions renew {region}").returncode == 0)
+        eventually(f"{region} is renewed", lambda: self.operate(by, f"regions rebuild {region}").returncode == 0)
 
 
 def begun(region: Region, id: str, value: str) -> Producer:

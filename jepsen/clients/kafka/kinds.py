@@ -47,11 +47,11 @@ def a_consumer_may_create_the_topic_of_a_category(world: World) -> Generator[str
 
 def a_home_of_an_operator_outlasts_the_log_topic(world: World) -> str:
     us = world.us
-    us.anabranch("classes", "declare", "seats", "us")
+    us.anabranch("homes", "declare", "seats", "us")
     us.create("seats")
     us.anabranch("append", "seats-17", "Taken", "--data", "17")
     assert values(us.consume("seats", "seats", 1)) == ["17"]
-    us.anabranch("classes", "end", "seats")
+    us.anabranch("homes", "end", "seats")
     return "and its events reach the consumers"
 
 
@@ -71,7 +71,7 @@ def an_event_that_an_earlier_version_stranded_reaches_its_topic(world: World) ->
     # This order leads to the same state: an empty log topic, and an event outside its partitions.
     us.anabranch("append", "stranded-17", "Placed", "--data", "17")
     us.anabranch("append", "stranded-partitions", "PartitionAdded")
-    us.anabranch("classes", "declare", "stranded", "us")
+    us.anabranch("homes", "declare", "stranded", "us")
     world.settle(us)
     topic = world.await_topic("stranded", CATEGORY_PARTITIONS)
     assert values(world.asia.consume(topic, topic, 1)) == ["17"]

@@ -18,7 +18,7 @@ def topics(carol: Region, limit: Limit) -> None:
     limit(1)
     error = error_of(lambda: carol.create("other"))
     assert error.name() == "POLICY_VIOLATION" and "its quota is 1" in error.str(), error
-    assert "other" not in carol.anabranch("classes", "list")
+    assert "other" not in carol.anabranch("homes", "list")
 
 
 def groups(carol: Region, limit: Limit) -> None:

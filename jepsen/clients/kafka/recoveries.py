@@ -1,4 +1,4 @@
-"""`regions recover` brings lost records back as they were produced, and each once."""
+"""`regions recover-events` brings lost records back as they were produced, and each once."""
 
 import socket
 import struct
@@ -55,7 +55,7 @@ def transform(region: Region, producer: Producer, value: str, group: str | None)
 
 def recover(cluster: Cluster) -> str:
     def attempt() -> CompletedProcess[str] | None:
-        done = cluster.anabranch("us", "regions", "recover", "--from", f"http://127.0.0.1:{cluster.ports['eu'][0]}")
+        done = cluster.anabranch("us", "regions", "recover-events", "--from", f"http://127.0.0.1:{cluster.ports['eu'][0]}")
         return done if done.returncode == 0 else None
 
     return eventually("the records are recovered", attempt, pause=1).stdout

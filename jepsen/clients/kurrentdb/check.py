@@ -191,7 +191,7 @@ def rust_crate(suite, cluster):
     with Regions("open", first=21220, sizes={"eu": 1, "us": 1}) as unguarded:
         unguarded.start(*unguarded.ports)
         unguarded.must("us", "append", "settle-1", "Settled", "--regions=2", "--within=60")
-        unguarded.must("us", "classes", "declare", "*", "eu", f"--wait={SOON}")
+        unguarded.must("us", "homes", "declare", "*", "eu", f"--wait={SOON}")
         return run(suite, f"kurrentdb://127.0.0.1:{unguarded.ports['us'][0]}?tls=false", cluster.address("us"))
 
 
@@ -221,7 +221,7 @@ def main(rust_suite=None):
         step(what_cannot_be_honest_is_refused, us)
         step(tags_are_metadata, cluster, us)
 
-        cluster.must("us", "classes", "declare", "*", "eu", f"--wait={SOON}")
+        cluster.must("us", "homes", "declare", "*", "eu", f"--wait={SOON}")
         step(expected_revisions_hold, us, asia)
         contract = [sys.executable, HERE / "contract.py"]
         step(run, *contract, KURRENTDB_URI=cluster.address("asia"), name="eventsourcing, in asia")
