@@ -124,8 +124,7 @@ def selectors(rules: Object, dashboards: dict[str, str], exported: set[str]) -> 
         queries += [target["expr"] for panel in json.loads(dashboard)["panels"] for target in panel.get("targets", [])]
     text = "\n".join(queries).replace("$installation", INSTALLATION).replace("$region", "eu")
     found = re.findall(r"([\w:]+)(\{[^}]*\})?", text)
-    # Only nodes of release 0.3 and older have no installation.
-    return {name + labels for name, labels in found if name in exported and 'installation=""' not in labels}
+    return {name + labels for name, labels in found if name in exported}
 
 
 @contextmanager

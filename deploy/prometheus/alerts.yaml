@@ -3,9 +3,6 @@
 #
 # `severity: page` wakes a person: clients notice the problem, or will within hours. `severity: ticket` can wait
 # for the next working day. deploy/alertmanager.example.yaml sends each to the right people.
-#
-# Nodes of release 0.3 and older have no label `installation`. Two alerts look for series that are gone. So that an upgrade
-# does not raise them, they let a series without that label match any installation.
 groups:
   # Clients' calls per second, by method. A call that failed because of the caller is not counted as failed.
   - name: anabranch-calls
@@ -55,8 +52,6 @@ groups:
         expr: |
           max by (installation, region) (last_over_time(anabranch_healthy[1d]))
           unless max by (installation, region) (anabranch_healthy) == 1
-          unless max by (region) (anabranch_healthy) == 1
-          unless on (region) anabranch_healthy{installation=""} == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -173,8 +168,6 @@ groups:
         expr: |
           max by (installation, region, node) (label_replace(anabranch_follower_behind_entries, "node", "$1", "to", "(.*)"))
           unless max by (installation, region, node) (anabranch_healthy) == 1
-          unless max by (region, node) (anabranch_healthy) == 1
-          unless on (region, node) anabranch_healthy{installation=""} == 1
         for: 10m
         labels: {severity: ticket}
         annotations:

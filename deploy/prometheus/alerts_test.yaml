@@ -486,18 +486,3 @@ tests:
         exp_samples:
           - {labels: '{alertname="AnabranchRegionNotServing", installation="shop", region="eu"}', value: 1}
           - {labels: '{alertname="AnabranchNodeNotServing", installation="shop", region="us"}', value: 1}
-
-  - name: Nodes with and without the label of the installation raise no alert
-    interval: 1m
-    input_series:
-      # eu is upgraded, and us goes back. In asia, an old node leads, and in africa a new one.
-      - {series: 'anabranch_healthy{region="eu", node="1"}', values: 1x5 stale}
-      - {series: 'anabranch_healthy{installation="shop", region="eu", node="1"}', values: _x6 1x30}
-      - {series: 'anabranch_healthy{installation="shop", region="us", node="1"}', values: 1x5 stale}
-      - {series: 'anabranch_healthy{region="us", node="1"}', values: _x6 1x30}
-      - {series: 'anabranch_follower_behind_entries{region="asia", node="1", to="2"}', values: 0x30}
-      - {series: 'anabranch_healthy{installation="shop", region="asia", node="2"}', values: 1x30}
-      - {series: 'anabranch_follower_behind_entries{installation="shop", region="africa", node="1", to="2"}', values: 0x30}
-      - {series: 'anabranch_healthy{region="africa", node="2"}', values: 1x30}
-    promql_expr_test:
-      - {eval_time: 20m, expr: 'ALERTS{alertstate="firing"}'}
