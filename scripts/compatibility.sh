@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Compares the .proto files, the HTTP API and the three clients with each release, and runs its examples (docs/contribute/compatibility-checks.md).
+# Compares the .proto files, the HTTP API and the three clients with the last release, and runs its examples
+# (docs/contribute/compatibility-checks.md).
 #
 #     scripts/compatibility.sh                   checks
-#     scripts/compatibility.sh record VERSION    records this checkout as a release
+#     scripts/compatibility.sh record VERSION    records this checkout as a release, in place of the last one
 #
 # Needs Python 3 with pip, Node.js with npm, and the results of `cargo checked`, or another binary in $ANABRANCH
-# with cargo's folder `deps` beside it. The nodes use the ports from $PORT (25100) to 300 above it.
+# with cargo's folder `deps` beside it. The nodes use the ports from $PORT (25100) to 100 above it.
 set -euo pipefail
 shopt -s nullglob
 cd "$(dirname "$0")/.."
@@ -14,6 +15,7 @@ cd "$(dirname "$0")/.."
 top=$PWD
 tools=$top/scripts/compatibility
 releases=$top/server/recorded/releases
+last=$(printf '%s\n' "$releases"/*/ | sort -V | tail -n 1)
 port=${PORT:-25100}
 ANABRANCH=$(realpath -e "${ANABRANCH:-target/checked/anabranch}")
 export ANABRANCH PYTHONDONTWRITEBYTECODE=1
@@ -30,7 +32,7 @@ install() {
     cd "$work"
     python3 -m venv --without-pip venv
     PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
-        ./client/python griffe==2.5.0 pyyaml==6.0.3 grpcio-{tools,status,reflection,health-checking}==1.86.0
+        ./client/python griffe==2.5.0 pyyaml==6.0.3
     echo '{"type": "module"}' >package.json
     npm install --silent --no-audit ./client/typescript @bufbuild/buf@1.76.0
     PATH=$work/venv/bin:$work/node_modules/.bin:$work/client/typescript/node_modules/.bin:$PATH
@@ -45,6 +47,7 @@ code() {
 record_clients() {
     local release=$1 file
     buf build proto --path proto/anabranch/v1 --exclude-source-info --as-file-descriptor-set -o "$release/proto.binpb"
+    python "$tools/shown.py" record "$top" >"$release/manual.txt"
     cp rust.txt "$top/server/http/openapi.yaml" "$release"
     for file in client/examples/{shared/mod,*}.rs; do
         echo "mod $(basename "${file%/mod.rs}" .rs) {"
@@ -66,8 +69,7 @@ breaks() {
     local release=$1
     { buf breaking proto --against "$release/proto.binpb" || [ $? = 100 ]; } | sed -E 's/^[^:]*:[0-9]+:[0-9]+:/proto: /'
     { grep -vxFf rust.txt "$release/rust.txt" || [ $? = 1 ]; } | sed 's/^/Rust: /'
-    [ ! -e "$release/openapi.yaml" ] || python "$tools/http_api.py" "$release/openapi.yaml" "$top/server/http/openapi.yaml"
-    [ -d "$release/python" ] || return 0
+    python "$tools/http_api.py" "$release/openapi.yaml" "$top/server/http/openapi.yaml"
     python "$tools/python_api.py" check client/python/src "$release/python"
     rm -rf old
     cp -r "$release/typescript" old
@@ -75,17 +77,15 @@ breaks() {
     # A program passes in objects of today's classes.
     sed -i -E 's/^(import .*\{ (Client|StateCache) \} from ).*/\1"anabranch";/' old/*.d.ts
     cp "$release/readme.mts" .
-    python "$tools/typescript_api.py" old >api.mts
-    tsc --strict --skipLibCheck --module nodenext --lib es2022 --types node \
-        --typeRoots client/typescript/node_modules/@types api.mts readme.mts >tsc.log ||
-        { sed -E "s/^[^ ]+ error /TypeScript: /; s|$work/||g" tsc.log | grep '^[^ ]'; }
+    python "$tools/typescript_api.py" old client/typescript/dist tsc --strict --skipLibCheck --module nodenext \
+        --lib es2022 --types node --typeRoots client/typescript/node_modules/@types readme.mts
 }
 
-# Starts new nodes with these flags, and gives their certificates the names that the examples use.
+# Starts new nodes, and gives their certificates the names that the examples use.
 start_nodes() {
     stop_nodes
     rm -rf nodes
-    "$ANABRANCH" dev --port "$port" --data nodes "$@" >nodes.log 2>&1 &
+    "$ANABRANCH" dev --port "$port" --data nodes >nodes.log 2>&1 &
     until "$ANABRANCH" health --endpoint "http://127.0.0.1:$((port + 1))" &>/dev/null; do
         kill -0 $! || { cat nodes.log && exit 1; }
         sleep 0.3
@@ -97,21 +97,10 @@ start_nodes() {
 
 run_examples() {
     local release=$1
-    if [ -e "$release/tour.py" ]; then
-        # Release 0.1 had no Python client, so this program has stubs of that release.
-        mkdir stubs
-        python -m grpc_tools.protoc --descriptor_set_in="$release/proto.binpb" --{,grpc_}python_out=stubs \
-            anabranch/v1/{types,events,cluster,conflicts}.proto
-        touch stubs/anabranch/__init__.py
-        start_nodes --regions 3
-        PYTHONPATH=stubs timeout 120 python "$release/tour.py" \
-            --endpoint "127.0.0.1:$((port + 1))" --other "127.0.0.1:$((port + 101))"
-    else
-        start_nodes
-        sed "s/:7101/:$((port + 1))/" "$release/readme.py" | timeout 120 python -
-        start_nodes
-        sed "s/:7101/:$((port + 1))/" readme.mjs | timeout 120 node --input-type=module
-    fi
+    start_nodes
+    sed "s/:7101/:$((port + 1))/" "$release/readme.py" | timeout 120 python -
+    start_nodes
+    sed "s/:7101/:$((port + 1))/" readme.mjs | timeout 120 node --input-type=module
     stop_nodes
 }
 
@@ -120,16 +109,17 @@ if [ $# -gt 0 ]; then
     mkdir "$releases/$2"
     record_clients "$releases/$2"
     cd "$top"
-    echo "mod v${2//./_} { include!(\"$2/examples.rs\"); }" >>"$releases/examples.rs"
     ANABRANCH_RELEASE=$2 cargo test -p anabranch-cli --test compatibility -- --ignored --exact record
+    sed -i "s|releases/$(basename "$last")/examples.rs|releases/$2/examples.rs|" client/tests/released.rs
+    # Of an earlier release, only the data is still checked.
+    find "$last" -mindepth 1 -maxdepth 1 ! -name '*.tar.gz' -exec rm -r {} +
     exit
 fi
-for release in "$releases"/*/; do
-    breaks "$release" >breaks.txt
-    if grep -vxFf <(cat "$release/changed.txt" 2>/dev/null) breaks.txt; then
-        echo "FAILED: the lines above break programs for $(basename "$release"); see docs/contribute/compatibility-checks.md"
-        exit 1
-    fi
-    run_examples "$release"
-    echo "ok  $(basename "$release")"
-done
+breaks "$last" >breaks.txt
+python "$tools/shown.py" check "$last/manual.txt" <breaks.txt >shown.txt
+if grep -vxFf <(cat "$last/changed.txt" 2>/dev/null) shown.txt; then
+    echo "FAILED: the lines above break programs for $(basename "$last"); see docs/contribute/compatibility-checks.md"
+    exit 1
+fi
+run_examples "$last"
+echo "ok  $(basename "$last")"
