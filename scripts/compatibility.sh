@@ -55,13 +55,13 @@ record_clients() {
         echo "}"
     done >"$release/examples.rs"
     python "$tools/python_api.py" record client/python/src "$release/python"
-    code python docs/reference/python-client.md >"$release/readme.py"
+    code python "$top/docs/reference/python-client.md" >"$release/readme.py"
     mkdir "$release/typescript"
     for file in index client errors types classes conflicts testing database middleware projection states timers typed; do
         # Classes with private members are never compatible with each other.
         grep -Pv '^ *(/?\*|private (?!constructor)|#private)' "client/typescript/dist/$file.d.ts" >"$release/typescript/$file.d.ts"
     done
-    code ts docs/reference/typescript-client.md >"$release/readme.mts"
+    code ts "$top/docs/reference/typescript-client.md" >"$release/readme.mts"
 }
 
 # Prints one line for each break against a release.
