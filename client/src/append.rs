@@ -342,7 +342,12 @@ impl Append {
 fn no_slot() -> AppendError {
     let what = "appends of this producer in flight".to_owned();
     let why = format!("too many {what}");
-    AppendError::Refused(Refusal::Overloaded { what, retry_after: Duration::ZERO, why })
+    AppendError::Refused(Refusal::Overloaded {
+        what,
+        is_queue: true,
+        retry_after: Duration::ZERO,
+        why,
+    })
 }
 
 impl IntoFuture for Append {

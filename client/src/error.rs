@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anabranch_core::refusal::WriteLost;
-use anabranch_core::refusal::{ConditionFailed, Invalid, Refusal};
+use anabranch_core::refusal::{ConditionFailed, Invalid, Refusal, Withheld};
 use anabranch_core::{Context, DecodeError};
 use anabranch_proto::convert::{ConvertError, cause, never_sent};
 use tonic::{Code, Status};
@@ -147,6 +147,7 @@ impl AppendError {
 
 /// Reasons why a read or a question to the cluster failed. Reads change nothing, so any may be repeated.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ReadError {
     /// The request breaks a rule.
     #[error("{field}: {problem}")]
@@ -156,6 +157,9 @@ pub enum ReadError {
         /// Fault of the field.
         problem: String,
     },
+    /// The call needs payloads that a residency rule keeps in other regions. Ask one of them.
+    #[error("residency: {0}")]
+    Withheld(Withheld),
     /// No node that was asked holds what the session has written or seen, until the deadline.
     #[error(
         "{region} does not hold what the session has seen after {waited:.1?}, missing {missing}"

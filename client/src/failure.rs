@@ -4,7 +4,6 @@ use std::io;
 use std::time::Duration;
 
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::refusal::Invalid;
 use anabranch_core::{Context, Refusal};
 use anabranch_proto::convert::{never_sent, read_refusal, refusal_of, sources};
 use anabranch_proto::v1::refusal::Reason;
@@ -257,10 +256,10 @@ impl ReadFailure {
                 let problem = KNOWS_NO_QUERIES.into();
                 Self::Final(ReadError::Invalid { field: "query".into(), problem })
             }
-            Some(Reason::Invalid(wrong)) => {
-                let Invalid { field, problem, .. } = wrong.into();
-                Self::Final(ReadError::Invalid { field, problem })
-            }
+            Some(Reason::Invalid(wrong)) => Self::Final(match wrong.read_withheld() {
+                Some(withheld) => ReadError::Withheld(withheld),
+                None => ReadError::Invalid { field: wrong.field, problem: wrong.problem },
+            }),
             Some(Reason::NotCaughtUp(behind)) => {
                 let missing = Context::try_from(behind.missing.unwrap_or_default());
                 Self::NotCaughtUp { missing: missing.unwrap_or_default() }
@@ -343,7 +342,7 @@ mod tests {
         assert!(matches!(with(left), Failure::Misfit(_)), "another node is asked");
         let unknown = Reason::Unknown(refusal::Unknown { waited_ms: 5 });
         assert!(matches!(with(unknown), Failure::NoAnswer(_)));
-        let busy = refusal::Overload { what: "log".into(), retry_after_ms: 40 };
+        let busy = refusal::Overload { what: "log".into(), retry_after_ms: 40, is_queue: false };
         let after = Duration::from_millis(40);
         assert!(
             matches!(with(Reason::Overload(busy)), Failure::Later { after: a, .. } if a == after)

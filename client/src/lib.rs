@@ -93,10 +93,10 @@ pub use aggregates::{
 };
 pub use anabranch_core::conflict::{ConflictId, Policy, Run, Standing as ConflictStanding};
 pub use anabranch_core::cursor::Cursor;
-pub use anabranch_core::event::ProducerTag;
+pub use anabranch_core::event::{Holders, ProducerTag};
 pub use anabranch_core::groups::{GroupRefused, Outcome, Why as GroupRefusal};
 pub use anabranch_core::refusal::{
-    ConditionFailed, Inactive, Invalid, Refusal, TimerState, WriteLost, WrongRevision,
+    ConditionFailed, Inactive, Invalid, Refusal, TimerState, Withheld, WriteLost, WrongRevision,
 };
 pub use anabranch_core::retention::{RetentionPolicy, Rule, Scope};
 pub use anabranch_core::shard::shard_of;

@@ -171,8 +171,8 @@ impl Event {
 impl ReadError {
     /// Returns the holders, if the call needs a payload that the region does not hold.
     pub fn withheld(&self) -> Option<Vec<String>> {
-        let Self::Invalid { field, problem } = self else { return None };
-        Withheld::read(field, problem).as_ref().map(holders)
+        let Self::Withheld(withheld) = self else { return None };
+        Some(holders(withheld))
     }
 }
 

@@ -144,7 +144,7 @@ async fn a_refusal_after_an_unanswered_attempt_stays_unknown() {
 #[tokio::test]
 async fn an_overloaded_region_is_asked_again_after_the_time_that_it_named() {
     let node = Node::start().await;
-    let busy = refusal::Overload { what: "log".into(), retry_after_ms: 150 };
+    let busy = refusal::Overload { what: "log".into(), retry_after_ms: 150, is_queue: false };
     let status = refused(Code::ResourceExhausted, "busy", Reason::Overload(busy));
     node.on_append(Answer::Refuse(status));
     let asked = tokio::time::Instant::now();
@@ -314,7 +314,11 @@ fn forgotten() -> Answer {
 #[tokio::test]
 async fn only_an_append_that_may_have_been_written_sends_its_age() {
     let node = Node::start().await;
-    let busy = Reason::Overload(refusal::Overload { what: "log".into(), retry_after_ms: 1 });
+    let busy = Reason::Overload(refusal::Overload {
+        what: "log".into(),
+        retry_after_ms: 1,
+        is_queue: false,
+    });
     node.on_append(Answer::Refuse(refused(Code::ResourceExhausted, "busy", busy)));
     node.on_append(gone());
     let client = client(&[&node]);

@@ -200,9 +200,7 @@ async fn an_empty_name_is_refused() {
 async fn a_read_leaves_an_excluded_fallback_region_but_not_its_own() {
     let withheld = || {
         let withheld = Withheld { stream: "cart-1".into(), holders: "eu".parse().unwrap() };
-        let field = "residency".into();
-        let wrong = refusal::Invalid { field, problem: withheld.to_string(), ..Default::default() };
-        End::Broken(refused(Code::FailedPrecondition, "", Reason::Invalid(wrong)))
+        End::Broken(refused(Code::FailedPrecondition, "", Reason::Invalid(withheld.into())))
     };
     let eu = Node::start().await;
     let us = Node::start().await;
@@ -221,7 +219,9 @@ async fn a_read_leaves_an_excluded_fallback_region_but_not_its_own() {
 
     us.on_read(vec![], withheld());
     let read = client.in_region("us").unwrap().read_all().payloads_required(true);
-    assert_eq!(read.collect().await.unwrap_err().withheld().unwrap(), ["eu"]);
+    let error = read.collect().await.unwrap_err();
+    assert!(matches!(&error, ReadError::Withheld(it) if it.stream == "cart-1"), "{error}");
+    assert_eq!(error.withheld().unwrap(), ["eu"]);
     assert_eq!(eu.asked().len(), 2);
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use anabranch_core::aggregate::EVENT_TYPE;
 use anabranch_core::event::category;
 use anabranch_core::format::Feature;
-use anabranch_core::refusal::Withheld;
 use anabranch_core::{EventId, Refusal};
 use anabranch_proto::convert::{TRACEPARENT, required};
 use anabranch_proto::v1;
@@ -304,10 +303,8 @@ pub(crate) async fn operate_at(
 
 fn refusal(error: ReadError) -> AppendError {
     match error {
-        ReadError::Invalid { field, problem } => match Withheld::read(&field, &problem) {
-            Some(withheld) => AppendError::Refused(withheld.into()),
-            None => AppendError::invalid(field, problem),
-        },
+        ReadError::Invalid { field, problem } => AppendError::invalid(field, problem),
+        ReadError::Withheld(withheld) => AppendError::Refused(withheld.into()),
         ReadError::NoDefinition { category } => AppendError::NoDefinition { category },
         ReadError::NotCaughtUp { region, missing, waited } => {
             AppendError::NotCaughtUp { region, missing, waited }

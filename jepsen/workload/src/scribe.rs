@@ -383,6 +383,9 @@ fn refused(refusal: &Refused) -> Option<Refusal> {
             let field = wrong.field.clone();
             Refusal::Invalid { field, limit: number(wrong.limit), actual: number(wrong.actual) }
         }
+        Refused::Withheld(_) => {
+            Refusal::Invalid { field: "residency".to_owned(), limit: None, actual: None }
+        }
         Refused::Overloaded { what, retry_after, .. } => {
             Refusal::Overloaded { what: what.clone(), retry_after: *retry_after }
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anabranch_core::class::Home;
 use anabranch_core::event::Holders;
 use anabranch_core::refusal::{
-    ConditionFailed, Inactive, Invalid, Refusal, Withheld, WriteLost, WrongRevision,
+    ConditionFailed, Inactive, Invalid, Refusal, TimerState, Withheld, WriteLost, WrongRevision,
 };
 use anabranch_core::rights::Counter;
 use anabranch_core::sequencer::{Expectation, Expected};
@@ -107,31 +107,30 @@ const FILES: &str = "files that may be open";
 pub fn refusal_status(refusal: Refusal) -> Status {
     let words = refusal.to_string();
     match to_wire(refusal, &words) {
-        (code, Reason::Invalid(wrong)) => {
-            invalid_as(code, &wrong.field, &wrong.problem, wrong.limit, wrong.actual)
+        Some((code, Reason::Invalid(wrong))) => {
+            refused(code, format!("{}: {}", wrong.field, wrong.problem), Reason::Invalid(wrong))
         }
-        (code, reason) => refused(code, words, reason),
+        Some((code, reason)) => refused(code, words, reason),
+        None => Status::failed_precondition(words),
     }
 }
 
 /// Returns the code and the detail that stand for a refusal. `events.proto` lists them.
-fn to_wire(refusal: Refusal, words: &str) -> (Code, Reason) {
-    if let Some(ConditionFailed { event, stream, kind }) = refusal.condition_failed() {
-        let failed =
-            refusal::ConditionFailed { event: Some((&event).into()), stream, r#type: kind };
-        return (Code::FailedPrecondition, Reason::ConditionFailed(failed));
-    }
+///
+/// `Refusal` is not exhaustive, so the compiler does not ask for the arm of a new variant. Clippy and a test do.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn to_wire(refusal: Refusal, words: &str) -> Option<(Code, Reason)> {
     let field = |name: &str| refusal::Invalid {
         field: name.to_owned(),
         problem: words.to_owned(),
         ..refusal::Invalid::default()
     };
-    let overload = |what: &str, retry_after: Option<Duration>| {
-        let retry_after_ms = short_ms(retry_after.unwrap_or_default());
-        Reason::Overload(refusal::Overload { what: what.to_owned(), retry_after_ms })
+    let retry_after_ms = short_ms(refusal.retry_after().unwrap_or_default());
+    let is_queue = refusal.is_queue_full();
+    let overload = |what: &str| {
+        Reason::Overload(refusal::Overload { what: what.to_owned(), retry_after_ms, is_queue })
     };
-    let retry_after = refusal.retry_after();
-    match refusal {
+    Some(match refusal {
         Refusal::Invalid(wrong) => (Code::InvalidArgument, Reason::Invalid(wrong.into())),
         Refusal::IdReused { .. } => (Code::InvalidArgument, Reason::Invalid(field("events.id"))),
         Refusal::SequenceReused { .. } => {
@@ -142,6 +141,16 @@ fn to_wire(refusal: Refusal, words: &str) -> (Code, Reason) {
         }
         Refusal::BadRights(_) => (Code::InvalidArgument, Reason::Invalid(field("events.payload"))),
         Refusal::NotNow(wrong) => (Code::FailedPrecondition, Reason::Invalid(wrong.into())),
+        Refusal::ConditionFailed(ConditionFailed { event, stream, kind }) => {
+            let event = Some((&event).into());
+            let failed = refusal::ConditionFailed { event, stream, r#type: kind };
+            (Code::FailedPrecondition, Reason::ConditionFailed(failed))
+        }
+        Refusal::Withheld(withheld) => (Code::FailedPrecondition, Reason::Invalid(withheld.into())),
+        Refusal::TimerState { state, why } => {
+            let wrong = Invalid::new(state.field(), why, 0, 0);
+            (Code::FailedPrecondition, Reason::Invalid(wrong.into()))
+        }
         Refusal::NotLoggedIn(why) => (Code::Unauthenticated, Reason::NotLoggedIn(why)),
         Refusal::Denied(why) => (Code::PermissionDenied, Reason::Denied(why)),
         Refusal::Class(_) => (Code::FailedPrecondition, Reason::Invalid(field("class"))),
@@ -176,9 +185,9 @@ fn to_wire(refusal: Refusal, words: &str) -> (Code, Reason) {
         }
         Refusal::Tombstoned { stream } => (Code::FailedPrecondition, Reason::Tombstoned(stream)),
         Refusal::Group(refused) => (Code::FailedPrecondition, Reason::Group(refused.into())),
-        Refusal::Overloaded { what, .. } => (Code::ResourceExhausted, overload(&what, retry_after)),
-        Refusal::DiskFull => (Code::ResourceExhausted, overload(DISK, retry_after)),
-        Refusal::FilesShort => (Code::ResourceExhausted, overload(FILES, retry_after)),
+        Refusal::Overloaded { what, .. } => (Code::ResourceExhausted, overload(&what)),
+        Refusal::DiskFull => (Code::ResourceExhausted, overload(DISK)),
+        Refusal::FilesShort => (Code::ResourceExhausted, overload(FILES)),
         Refusal::NotHome { stream, home: Home { region, epoch } } => {
             let home = region.to_string();
             (Code::Unavailable, Reason::NotHome(refusal::NotHome { stream, home, epoch }))
@@ -228,7 +237,8 @@ fn to_wire(refusal: Refusal, words: &str) -> (Code, Reason) {
             let allowed_ms = ms(allowed);
             (Code::Unavailable, Reason::Clock(refusal::ClockFault { ahead_ms, allowed_ms }))
         }
-    }
+        _ => return None,
+    })
 }
 
 /// Reads a refusal from the detail of a status.
@@ -239,9 +249,7 @@ pub fn read_refusal(status: &Status, reason: Reason) -> Option<Refusal> {
     let why = || status.message().to_owned();
     Some(match reason {
         Reason::Unknown(_) | Reason::RegionsShort(_) | Reason::Forgotten(_) => return None,
-        Reason::Invalid(wrong) if status.code() == Code::FailedPrecondition => {
-            Refusal::NotNow(wrong.into())
-        }
+        Reason::Invalid(wrong) if status.code() == Code::FailedPrecondition => not_now(wrong),
         Reason::Invalid(wrong) => Refusal::Invalid(wrong.into()),
         Reason::WrongRevisions(refusal::WrongRevisions { found, more }) => {
             Refusal::WrongRevision { found: found.into_iter().map(wrong_revision).collect(), more }
@@ -260,12 +268,12 @@ pub fn read_refusal(status: &Status, reason: Reason) -> Option<Refusal> {
         Reason::Forgetful(refusal::Forgetful { region, theirs, ours }) => {
             Refusal::Forgetful { region: RegionName::new(&region).ok()?, theirs, ours, why: why() }
         }
-        Reason::Overload(refusal::Overload { what, retry_after_ms }) => match &*what {
+        Reason::Overload(refusal::Overload { what, retry_after_ms, is_queue }) => match &*what {
             DISK => Refusal::DiskFull,
             FILES => Refusal::FilesShort,
             _ => {
                 let retry_after = Duration::from_millis(retry_after_ms.into());
-                Refusal::Overloaded { what, retry_after, why: why() }
+                Refusal::Overloaded { what, is_queue, retry_after, why: why() }
             }
         },
         Reason::NotHome(refusal::NotHome { stream, home, epoch }) => {
@@ -313,21 +321,41 @@ pub fn read_refusal(status: &Status, reason: Reason) -> Option<Refusal> {
     })
 }
 
+/// Reads the refusals that share the detail `invalid` and the code FAILED_PRECONDITION.
+fn not_now(wrong: refusal::Invalid) -> Refusal {
+    if let Some(withheld) = wrong.read_withheld() {
+        Refusal::Withheld(withheld)
+    } else if let Some(state) = TimerState::of_field(&wrong.field) {
+        Refusal::TimerState { state, why: wrong.problem }
+    } else {
+        Refusal::NotNow(wrong.into())
+    }
+}
+
+impl refusal::Invalid {
+    /// Returns the payloads and their holders, if a residency rule is the reason.
+    pub fn read_withheld(&self) -> Option<Withheld> {
+        let refusal::Withheld { stream, holders } = self.withheld.clone()?;
+        Some(Withheld { stream, holders: Holders::new(regions(holders)).ok()? })
+    }
+}
+
+impl From<Withheld> for refusal::Invalid {
+    fn from(withheld: Withheld) -> Self {
+        let wrong = Invalid::new("residency", withheld.to_string(), 0, 0);
+        let Withheld { stream, holders } = withheld;
+        let holders = holders.names().map(str::to_owned).collect();
+        Self { withheld: Some(refusal::Withheld { stream, holders }), ..wrong.into() }
+    }
+}
 impl From<Invalid> for refusal::Invalid {
     fn from(Invalid { field, problem, limit, actual }: Invalid) -> Self {
-        let withheld = Withheld::read(&field, &problem).map(|Withheld { stream, holders }| {
-            refusal::Withheld { stream, holders: holders.names().map(str::to_owned).collect() }
-        });
-        Self { field, problem, limit, actual, withheld }
+        Self { field, problem, limit, actual, withheld: None }
     }
 }
 impl From<refusal::Invalid> for Invalid {
-    fn from(wire: refusal::Invalid) -> Self {
-        let refusal::Invalid { field, problem, limit, actual, withheld } = wire;
-        let withheld = withheld.and_then(|refusal::Withheld { stream, holders }| {
-            Some(Withheld { stream, holders: Holders::new(regions(holders)).ok()? })
-        });
-        withheld.map_or(Self { field, problem, limit, actual }, Self::from)
+    fn from(refusal::Invalid { field, problem, limit, actual, .. }: refusal::Invalid) -> Self {
+        Self { field, problem, limit, actual }
     }
 }
 

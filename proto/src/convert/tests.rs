@@ -87,7 +87,11 @@ fn an_event_read_is_the_event_appended() {
 
 #[test]
 fn refusals_travel_in_the_standard_rich_status() {
-    let reason = Reason::Overload(v1::refusal::Overload { what: "log".into(), retry_after_ms: 40 });
+    let reason = Reason::Overload(v1::refusal::Overload {
+        what: "log".into(),
+        retry_after_ms: 40,
+        is_queue: false,
+    });
     let status = refused(Code::ResourceExhausted, "too busy", reason.clone());
     assert_eq!((status.code(), status.message()), (Code::ResourceExhausted, "too busy"));
     assert_eq!(refusal_of(&status), Some(v1::Refusal { reason: Some(reason) }));

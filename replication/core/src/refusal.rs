@@ -27,15 +27,28 @@ use crate::submission::{Expectation, Expected};
 
 /// A reason why an append is refused. Nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Refusal {
     /// The request breaks a rule or a limit.
     #[error(transparent)]
     Invalid(#[from] Invalid),
     /// The request breaks a rule as things are now. The same request may be right at another time.
-    /// A [failed condition](Self::condition_failed) is one of these, and so are [withheld payloads](Self::withheld)
-    /// and a [timer in another state](Self::timer_state).
     #[error("{0}")]
     NotNow(Invalid),
+    /// An event matches the query of the condition. Read again, and decide again.
+    #[error("condition: {}", .0.in_full())]
+    ConditionFailed(ConditionFailed),
+    /// A residency rule keeps the payloads in other regions. Append there.
+    #[error("residency: {0}")]
+    Withheld(Withheld),
+    /// A timer cannot be scheduled or cancelled in its present state.
+    #[error("{}: {why}", .state.field())]
+    TimerState {
+        /// State of the timer.
+        state: TimerState,
+        /// The refusal in words, with the timer's id and stream.
+        why: String,
+    },
     /// The caller has no valid password, token or certificate.
     #[error("{0}")]
     NotLoggedIn(String),
@@ -193,6 +206,8 @@ pub enum Refusal {
     Overloaded {
         /// Things that there are too many of.
         what: String,
+        /// True if they are appends in a queue, which soon has room again.
+        is_queue: bool,
         /// Time to wait before the next attempt.
         retry_after: Duration,
         /// The refusal in words.
@@ -229,6 +244,19 @@ pub enum Refusal {
         /// The refusal in words, with what to do.
         why: String,
     },
+}
+
+// `#[from]` would make these two the source of the error, and a report would then tell them twice.
+impl From<ConditionFailed> for Refusal {
+    fn from(failed: ConditionFailed) -> Self {
+        Self::ConditionFailed(failed)
+    }
+}
+
+impl From<Withheld> for Refusal {
+    fn from(withheld: Withheld) -> Self {
+        Self::Withheld(withheld)
+    }
 }
 
 fn unconfirmed(category: &str, waits_for: &[RegionName]) -> String {
@@ -332,10 +360,26 @@ pub struct WrongRevision {
 
 /// Time to wait before the next attempt while the disk is full or too many files are open.
 const FULL_RETRY: Duration = Duration::from_secs(1);
-/// Start of `what` for a full queue of appends. Nodes of all releases send it to each other, so it cannot change.
-const QUEUED: &str = "appends ";
 
 impl Refusal {
+    /// Returns the matching event, if the append was refused because its condition does not hold.
+    pub fn condition_failed(&self) -> Option<ConditionFailed> {
+        let Self::ConditionFailed(failed) = self else { return None };
+        Some(failed.clone())
+    }
+
+    /// Returns the holders to ask, if a residency rule is the reason.
+    pub fn withheld(&self) -> Option<Withheld> {
+        let Self::Withheld(withheld) = self else { return None };
+        Some(withheld.clone())
+    }
+
+    /// Returns the state of a timer, if that is the reason.
+    pub fn timer_state(&self) -> Option<TimerState> {
+        let Self::TimerState { state, .. } = self else { return None };
+        Some(*state)
+    }
+
     /// Returns how long to wait before the next attempt, if the node itself is short of something.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -362,6 +406,9 @@ impl Refusal {
             | Self::HomeUnconfirmed { .. } => true,
             Self::Invalid(_)
             | Self::NotNow(_)
+            | Self::ConditionFailed(_)
+            | Self::Withheld(_)
+            | Self::TimerState { .. }
             | Self::NotLoggedIn(_)
             | Self::Denied(_)
             | Self::IdReused { .. }
@@ -382,19 +429,22 @@ impl Refusal {
 
     /// Refuses because there are too many of something.
     pub fn too_many(what: impl Into<String>, retry_after: Duration) -> Self {
-        let what = what.into();
-        let why = format!("too many {what}; retry after {retry_after:?}");
-        Self::Overloaded { what, retry_after, why }
+        Self::overloaded(what.into(), false, retry_after)
     }
 
     /// Refuses because too many appends are in a queue. `place` describes them, such as `waiting`.
     pub fn queue_full(place: &str, retry_after: Duration) -> Self {
-        Self::too_many([QUEUED, place].concat(), retry_after)
+        Self::overloaded(format!("appends {place}"), true, retry_after)
+    }
+
+    fn overloaded(what: String, is_queue: bool, retry_after: Duration) -> Self {
+        let why = format!("too many {what}; retry after {retry_after:?}");
+        Self::Overloaded { what, is_queue, retry_after, why }
     }
 
     /// Returns true for the result of [`queue_full`](Self::queue_full), also from another node.
     pub fn is_queue_full(&self) -> bool {
-        matches!(self, Self::Overloaded { what, .. } if what.starts_with(QUEUED))
+        matches!(self, Self::Overloaded { is_queue: true, .. })
     }
 
     /// Refuses because no leader takes the append now.

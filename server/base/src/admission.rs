@@ -73,7 +73,7 @@ impl From<Full> for Refusal {
     fn from(full: Full) -> Self {
         let what = "bytes held".to_owned();
         let why = format!("{full}; retry after {ROOM_RETRY:?}");
-        Self::Overloaded { what, retry_after: ROOM_RETRY, why }
+        Self::Overloaded { what, is_queue: false, retry_after: ROOM_RETRY, why }
     }
 }
 

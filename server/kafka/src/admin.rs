@@ -359,7 +359,9 @@ impl Session {
                 AppendError::Refused(Refusal::Class(_) | Refusal::Invalid(_)) => {
                     Code::InvalidRequest
                 }
-                AppendError::Refused(Refusal::NotNow(_)) => Code::PolicyViolation,
+                AppendError::Refused(Refusal::NotNow(_) | Refusal::Withheld(_)) => {
+                    Code::PolicyViolation
+                }
                 _ => Code::RequestTimedOut,
             };
             return Err(Fault::new(code, error));

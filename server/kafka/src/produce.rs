@@ -398,15 +398,16 @@ impl From<AppendError> for Fault {
     fn from(error: AppendError) -> Self {
         let code = match &error {
             AppendError::Refused(refusal) => match refusal {
-                _ if refusal.withheld().is_some() => NOT_HELD,
+                Refusal::Withheld(_) => NOT_HELD,
                 Refusal::NotNow(why) if why.field == "home" => NOT_HELD,
                 Refusal::Invalid(why) if why.field == "regions" => Code::NotEnoughReplicas,
                 Refusal::Invalid(invalid) if invalid.actual > invalid.limit => {
                     Code::MessageTooLarge
                 }
-                Refusal::Invalid(_) | Refusal::NotNow(_) | Refusal::Tombstoned { .. } => {
-                    Code::InvalidRecord
-                }
+                Refusal::Invalid(_)
+                | Refusal::NotNow(_)
+                | Refusal::TimerState { .. }
+                | Refusal::Tombstoned { .. } => Code::InvalidRecord,
                 Refusal::Denied(_) | Refusal::NotLoggedIn(_) => Code::TopicAuthorizationFailed,
                 Refusal::Fenced { .. } => Code::InvalidProducerEpoch,
                 Refusal::SequenceReused { .. } => Code::OutOfOrderSequenceNumber,

@@ -201,7 +201,11 @@ impl Actor {
                         continue;
                     }
                 }
-                Ok(Err(error @ (ReadError::Invalid { .. } | ReadError::Malformed { .. }))) => {
+                Ok(Err(
+                    error @ (ReadError::Invalid { .. }
+                    | ReadError::Withheld(_)
+                    | ReadError::Malformed { .. }),
+                )) => {
                     self.followed().errors.push(format!("{}: {error}", self.name));
                 }
                 Ok(Err(_)) | Err(_) => region = last,

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use anabranch_client::{
-    AppendError, Client, HandOver, Refusal, cancel_timer, cancel_timer_if_waiting, cancel_timers,
-    event,
+    AppendError, Client, HandOver, Refusal, TimerState, cancel_timer, cancel_timer_if_waiting,
+    cancel_timers, event,
 };
 use anabranch_history::checks::timers::{ALARMS, Alarms, RANG, SET, STOPPED, SWEPT};
 use anabranch_workload::{Sites, Wanted};
@@ -165,7 +165,8 @@ impl Alarm {
                     Some(Refusal::WriteLost(_) | Refusal::NotLoggedIn(_) | Refusal::Forgetful { .. })
                 )
                 // The category has no home.
-                || matches!(error.refusal(), Some(Refusal::NotNow(why)) if why.field != "timer.waiting");
+                || matches!(error.refusal(), Some(Refusal::NotNow(_) | Refusal::Withheld(_)))
+                || error.timer_state().is_some_and(|state| state != TimerState::Waiting);
             if !is_explained {
                 shared.lock().reports.alarms.errors.push(format!("{}: {error}", self.id));
             }

@@ -8,6 +8,21 @@ use super::*;
 const CONTRACT: &str = include_str!("../../../anabranch/v1/events.proto");
 const SOURCE: &str = include_str!("../../../../replication/core/src/refusal.rs");
 
+fn failed_by(name: &str) -> ConditionFailed {
+    let region = RegionName::new("eu").unwrap();
+    let origin = Origin { region, incarnation: Incarnation(7), shard: ShardId(0) };
+    ConditionFailed { event: Dot { origin, seq: Seq(5) }, stream: name.into(), kind: name.into() }
+}
+
+fn withheld(stream: &str) -> Withheld {
+    Withheld { stream: stream.into(), holders: "ch,eu".parse().unwrap() }
+}
+
+/// Returns the detail of a status.
+fn detail(status: &Status) -> Reason {
+    refusal_of(status).unwrap().reason.unwrap()
+}
+
 /// One refusal of each kind.
 fn one_of_each() -> Vec<Refusal> {
     let region = |name: &str| RegionName::new(name).unwrap();
@@ -19,6 +34,9 @@ fn one_of_each() -> Vec<Refusal> {
     vec![
         Refusal::Invalid(wrong()),
         Refusal::NotNow(wrong()),
+        failed_by("seat-1").into(),
+        withheld("chart-1").into(),
+        TimerState::Fired.refusal("$timer-seat-7/hold-1"),
         Refusal::NotLoggedIn(why()),
         Refusal::Denied(why()),
         Refusal::IdReused { id: EventId([1; 16]) },
@@ -68,7 +86,7 @@ fn one_of_each() -> Vec<Refusal> {
         Refusal::NotLeader { leader: "eu-2:4000".into() },
         Refusal::no_leader("the region has no leader"),
         Refusal::NotMember { node: 3 },
-        Refusal::too_many("appends waiting", waited),
+        Refusal::queue_full("waiting", waited),
         Refusal::DiskFull,
         Refusal::FilesShort,
         Refusal::ClockWrong { off: waited, allowed: waited / 2, why: why() },
@@ -161,20 +179,63 @@ fn of_hundreds_of_wrong_revisions_as_many_are_told_as_fit() {
 }
 
 #[test]
-fn the_fields_of_a_residency_refusal_count_and_not_its_text() {
-    let withheld = Withheld { stream: "chart-1".into(), holders: "ch,eu".parse().unwrap() };
-    let status = refusal_status(withheld.clone().into());
-    let text = "this region does not hold the payloads of chart-1; ask one of their holders: ch,eu";
-    assert_eq!(status.message(), format!("residency: {text}"), "clients of 0.3.0 read this");
-    let Some(Reason::Invalid(wrong)) = refusal_of(&status).unwrap().reason else {
-        panic!("{status:?}")
-    };
-    let holders = vec!["ch".to_owned(), "eu".to_owned()];
-    assert_eq!(wrong.withheld, Some(refusal::Withheld { stream: "chart-1".into(), holders }));
-    let reworded = refusal::Invalid { problem: "other words".into(), ..wrong.clone() };
-    let of_old_node = refusal::Invalid { withheld: None, ..wrong };
-    for wrong in [reworded, of_old_node] {
-        let read = read_refusal(&status, Reason::Invalid(wrong)).unwrap();
-        assert_eq!(read.withheld().as_ref(), Some(&withheld));
+fn a_refusal_comes_back_as_its_variant_whatever_its_names() {
+    use TimerState::{Cancelled, Dropped, Fired, Unknown, Waiting};
+    let mut refusals = vec![
+        Refusal::queue_full("waiting", Duration::from_millis(40)),
+        Refusal::too_many("appends waiting", Duration::from_millis(40)),
+    ];
+    for name in ["seat-1", "a\" in b, eu/1/0:1\\", "é; ask one of their holders: us"] {
+        refusals.extend([failed_by(name).into(), withheld(name).into()]);
+        let timer = format!("$timer-{name}/hold-1");
+        refusals.extend([Unknown, Waiting, Fired, Cancelled, Dropped].map(|it| it.refusal(&timer)));
     }
+    for refusal in refusals {
+        let status = refusal_status(refusal.clone());
+        assert_eq!(status.message(), refusal.to_string());
+        assert_eq!(read_refusal(&status, detail(&status)), Some(refusal));
+    }
+}
+
+#[test]
+fn the_fields_of_a_refusal_count_and_not_its_text() {
+    let status = refusal_status(withheld("chart-1").into());
+    let Reason::Invalid(wrong) = detail(&status) else { panic!("{status:?}") };
+    let read = |wrong| read_refusal(&status, Reason::Invalid(wrong)).unwrap();
+    let reworded = refusal::Invalid { problem: "other words".into(), ..wrong.clone() };
+    assert_eq!(read(reworded), Refusal::Withheld(withheld("chart-1")));
+    assert!(matches!(read(refusal::Invalid { withheld: None, ..wrong }), Refusal::NotNow(_)));
+}
+
+/// Nodes and clients of the last release expect exactly this.
+#[test]
+fn conditions_residency_and_timers_keep_their_form_on_the_wire() {
+    let sent = |refusal: Refusal| {
+        let status = refusal_status(refusal);
+        assert_eq!(status.code(), Code::FailedPrecondition);
+        (status.message().to_owned(), detail(&status))
+    };
+    let invalid = |field: &str, problem: &str, withheld| {
+        let message = format!("{field}: {problem}");
+        let (field, problem) = (field.to_owned(), problem.to_owned());
+        (
+            message,
+            Reason::Invalid(refusal::Invalid { field, problem, limit: 0, actual: 0, withheld }),
+        )
+    };
+
+    let message = "condition: an event matches the query, and the cursor does not cover it: \
+                   \"a-1\" in a-1, eu/00000000000000000000000000000007/0:5";
+    let event = Some((&failed_by("a-1").event).into());
+    let failed = refusal::ConditionFailed { event, stream: "a-1".into(), r#type: "a-1".into() };
+    assert_eq!(sent(failed_by("a-1").into()), (message.into(), Reason::ConditionFailed(failed)));
+
+    let text = "this region does not hold the payloads of chart-1; ask one of their holders: ch,eu";
+    let holders = vec!["ch".to_owned(), "eu".to_owned()];
+    let fields = Some(refusal::Withheld { stream: "chart-1".into(), holders });
+    assert_eq!(sent(withheld("chart-1").into()), invalid("residency", text, fields));
+
+    let fired = TimerState::Fired.refusal("$timer-seat-7/hold-1");
+    let text = "the timer hold-1 of seat-7 has already fired";
+    assert_eq!(sent(fired), invalid("timer.fired", text, None));
 }

@@ -1,8 +1,6 @@
 //! The refusal to schedule or cancel a timer in its present state.
-//!
-//! Programs match [`Refusal`] exhaustively, so this is a [`Refusal::NotNow`] whose field is `timer.STATE`.
 
-use super::{Invalid, Refusal};
+use super::Refusal;
 use crate::timer;
 
 const FIELD: &str = "timer.";
@@ -48,7 +46,12 @@ impl TimerState {
         }
     }
 
-    /// Reads the field of an [`Invalid`], if it is such a refusal.
+    /// Returns the value of `invalid.field` that stands for this state in the protocols.
+    pub fn field(self) -> String {
+        [FIELD, self.name()].concat()
+    }
+
+    /// Reads what [`field`](Self::field) returns.
     pub fn of_field(field: &str) -> Option<Self> {
         let name = field.strip_prefix(FIELD)?;
         Self::ALL.into_iter().find(|state| state.name() == name)
@@ -66,15 +69,6 @@ impl TimerState {
                 "was dropped, because its stream is closed or its subject is forgotten"
             }
         };
-        let problem = format!("the timer {id} of {target:.80} {words}");
-        Refusal::NotNow(Invalid::new([FIELD, self.name()].concat(), problem, 0, 0))
-    }
-}
-
-impl Refusal {
-    /// Returns the state of a timer, if that is the reason.
-    pub fn timer_state(&self) -> Option<TimerState> {
-        let Self::NotNow(Invalid { field, .. }) = self else { return None };
-        TimerState::of_field(field)
+        Refusal::TimerState { state: self, why: format!("the timer {id} of {target:.80} {words}") }
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anabranch_core::refusal::Withheld;
 use anabranch_core::residency::{Rule, WITHHELD};
 use anabranch_proto::keda::ScaledObjectRef;
 use anabranch_proto::keda::external_scaler_client::ExternalScalerClient;
@@ -43,7 +42,7 @@ async fn answer<T>(
 fn assert_withheld<T: std::fmt::Debug>(answer: Result<T, Status>) {
     let status = answer.unwrap_err();
     let Reason::Invalid(wrong) = reason(&status) else { panic!("{status:?}") };
-    assert_eq!(Withheld::read(&wrong.field, &wrong.problem).unwrap().holders.as_str(), "eu,us");
+    assert_eq!(wrong.read_withheld().unwrap().holders.as_str(), "eu,us");
 }
 
 /// Waits until every node holds all that any node holds now.

@@ -136,6 +136,7 @@ fn a_busy_node_tells_the_policy_when_to_come_back() {
     let retry_after = Duration::from_millis(250);
     let busy = || {
         refusal_status(Refusal::Overloaded {
+            is_queue: false,
             what: "bytes".into(),
             retry_after,
             why: "busy".into(),

@@ -215,8 +215,8 @@ fn refused(stream: &str, error: AppendError) -> anyhow::Error {
     if let Some(failed) = error.condition_failed() {
         return anyhow::anyhow!("nothing was written: {}", clean(&failed.to_string()));
     }
-    if let Some(Refusal::NotNow(why)) = error.refusal().filter(|_| error.timer_state().is_some()) {
-        return anyhow::anyhow!("nothing was written: {}", clean(&why.problem));
+    if let Some(Refusal::TimerState { why, .. }) = error.refusal() {
+        return anyhow::anyhow!("nothing was written: {}", clean(why));
     }
     if let AppendError::NoDefinition { .. } = &error {
         return anyhow::anyhow!("nothing was written: {error}; {DEFINE_ONE}");

@@ -148,10 +148,13 @@ impl Writer {
 
 /// Returns true if a retry cannot help.
 fn is_hopeless(error: &AppendError) -> bool {
-    use Refusal::{Fenced, Invalid, NotNow, WrongRevision};
+    use Refusal::{Fenced, Invalid, NotNow, Withheld, WrongRevision};
     match error {
         AppendError::Refused(refusal) => {
-            matches!(refusal, WrongRevision { .. } | Fenced { .. } | Invalid(_) | NotNow(_))
+            matches!(
+                refusal,
+                WrongRevision { .. } | Fenced { .. } | Invalid(_) | NotNow(_) | Withheld(_)
+            )
         }
         AppendError::Forgotten { .. } => true,
         _ => false,

@@ -77,7 +77,8 @@ mod tests {
     fn only_mistakes_of_the_caller_count_as_refused() {
         let with = |code, reason| refused(code, "no", reason);
         let leader = String::new();
-        let busy = refusal::Overload { what: "commands".to_owned(), retry_after_ms: 100 };
+        let busy =
+            refusal::Overload { what: "commands".to_owned(), retry_after_ms: 100, is_queue: false };
         let unknown = || Reason::Unknown(refusal::Unknown { waited_ms: 100 });
         let forgetful = refusal::Forgetful::default();
         for (status, outcome) in [

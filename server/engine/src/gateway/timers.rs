@@ -80,8 +80,8 @@ pub(super) async fn explain(shard: &Shard, account: &Account, error: AppendError
             Box::pin(reading).await
         }
     };
-    if is_new && let Refusal::NotNow(why) = &mut refusal {
-        why.problem += "; a new timer needs a new id";
+    if is_new && let Refusal::TimerState { why, .. } = &mut refusal {
+        *why += "; a new timer needs a new id";
     }
     refusal.into()
 }

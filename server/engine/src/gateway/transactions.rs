@@ -128,8 +128,8 @@ impl Gateway {
             AppendError::Refused(Refusal::NotNow(why)) if why.field == "home" => {
                 Some(why.to_string())
             }
-            AppendError::Refused(refusal) => {
-                refusal.withheld().map(|by| format!("its events stay in {}", by.holders))
+            AppendError::Refused(Refusal::Withheld(by)) => {
+                Some(format!("its events stay in {}", by.holders))
             }
             _ => None,
         };

@@ -88,7 +88,7 @@ impl Trouble {
     /// Returns true if a residency rule has refused an append.
     fn is_excluded(&self) -> bool {
         let Self::Append(failed) = self else { return false };
-        matches!(&*failed.error, AppendError::Refused(refusal) if refusal.withheld().is_some())
+        matches!(&*failed.error, AppendError::Refused(Refusal::Withheld(_)))
     }
 
     /// Returns true if an append would have exceeded a quota of streams. Asking again does not help.

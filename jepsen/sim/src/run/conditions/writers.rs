@@ -226,7 +226,7 @@ fn outcome(error: &AppendError, depends_on_homes: bool) -> Outcome {
         {
             Outcome::Refused
         }
-        Some(Refusal::NotNow(_)) if depends_on_homes => Outcome::Refused,
+        Some(Refusal::NotNow(_) | Refusal::Withheld(_)) if depends_on_homes => Outcome::Refused,
         _ => Outcome::Rejected(error.to_string()),
     }
 }

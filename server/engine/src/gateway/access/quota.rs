@@ -129,7 +129,7 @@ impl Quota {
         let why = format!(
             "{holder} has used up its quota of {most} {limit}; retry after {retry_after:?}"
         );
-        Refusal::Overloaded { what: limit.to_string(), retry_after, why }
+        Refusal::Overloaded { what: limit.to_string(), is_queue: false, retry_after, why }
     }
 
     /// Takes room for the streams that the events would begin or reserve.
