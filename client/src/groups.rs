@@ -3,6 +3,7 @@
 
 mod consume;
 mod member;
+mod outcome;
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use futures_util::future::BoxFuture;
 
 pub use consume::Consume;
 pub use member::{Delivery, Member};
+pub use outcome::Outcome;
 
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::{ReadError, check_not_empty};

@@ -94,7 +94,7 @@ pub use aggregates::{
 pub use anabranch_core::conflict::{ConflictId, Policy, Run, Standing as ConflictStanding};
 pub use anabranch_core::cursor::Cursor;
 pub use anabranch_core::event::{Holders, ProducerTag};
-pub use anabranch_core::groups::{GroupRefused, Outcome, Why as GroupRefusal};
+pub use anabranch_core::groups::{GroupRefused, Why as GroupRefusal};
 pub use anabranch_core::refusal::{
     ConditionFailed, Inactive, Invalid, Refusal, TimerState, Withheld, WriteLost, WrongRevision,
 };
@@ -121,7 +121,7 @@ pub use deprecated::{Conflict, Standing, Ticket};
 pub use error::{AppendError, Doubt, Malformed, ReadError};
 pub use event::{AppendPart, Event, IntoEvents, NewEvent, Place, Source, event};
 pub use give_up::{GiveUp, GivenUp};
-pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
+pub use groups::{Consume, CreateGroup, Delivery, Group, Member, Outcome};
 #[doc(hidden)]
 pub use health::status_of_leader;
 pub use login::{Channel, Login};

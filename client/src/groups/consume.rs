@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::groups::{HELD_MAX, Outcome, Why};
+use anabranch_core::groups::{HELD_MAX, Why};
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -11,7 +11,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use super::{Delivery, Group, Member};
+use super::{Delivery, Group, Member, Outcome};
 use crate::error::ReadError;
 
 /// Time after which a busy member tells the leader that it is still there.

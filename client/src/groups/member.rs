@@ -1,20 +1,19 @@
 //! A member of a group: it fetches events, and settles them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anabranch_core::Dot;
-use anabranch_core::groups::{DELAY_MAX, GroupRefused, Outcome, POSTPONED_MAX, Receipt};
+use anabranch_core::groups::{GroupRefused, Receipt};
 use anabranch_proto::convert::required;
 use anabranch_proto::v1;
 use anabranch_proto::v1::fetch_request::Postponed;
-use anabranch_proto::v1::settlement::Outcome as Wire;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Group, service};
+use super::{Group, Outcome, service};
 use crate::call::Asking;
 use crate::error::ReadError;
 use crate::event::{Event, of_stored};
@@ -35,46 +34,13 @@ pub struct Delivery {
     /// Right to settle the event.
     pub receipt: Bytes,
     pub(crate) group: Arc<str>,
-    retries: Retries,
-}
-
-/// Special ways in which a member retries events, by their receipts. [`Outcome`] is exhaustive, so it cannot carry them.
-#[derive(Debug, Clone, Default)]
-struct Retries(Arc<std::sync::Mutex<BTreeMap<Bytes, Retry>>>);
-
-#[derive(Debug, Clone, Copy)]
-enum Retry {
-    After(Duration),
-    Postponed(Duration),
-}
-
-impl Retries {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Bytes, Retry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Delivery {
-    /// Returns an [`Outcome::Retry`] after which this event comes again only after `delay`. Its stream waits.
-    ///
-    /// It uses up an attempt, as any retry does. The longest delay is 7 days. With a longer one, this is a plain retry
-    /// whose reason says so.
+    /// Returns an [`Outcome::RetryAfter`]: this event comes again only after `delay`.
     #[must_use = "the event is retried only if it is settled with this outcome"]
     pub fn retry_after(&self, delay: Duration, reason: impl Into<String>) -> Outcome {
-        if delay > DELAY_MAX {
-            return Outcome::Retry(format!("a delay of {delay:?} is longer than 7 days"));
-        }
-        self.retries.lock().insert(self.receipt.clone(), Retry::After(delay));
-        Outcome::Retry(reason.into())
-    }
-
-    /// Returns an outcome that frees this event with the member's next fetch. It comes again after `delay`, and uses up no
-    /// attempt.
-    #[doc(hidden)]
-    #[must_use = "the event is postponed only if it is settled with this outcome"]
-    pub fn postpone(&self, delay: Duration) -> Outcome {
-        self.retries.lock().insert(self.receipt.clone(), Retry::Postponed(delay));
-        Outcome::Retry(String::new())
+        Outcome::RetryAfter { delay, reason: reason.into() }
     }
 }
 
@@ -86,7 +52,6 @@ pub struct Member {
     id: u64,
     requests: AtomicU64,
     held: Mutex<BTreeSet<Bytes>>,
-    retries: Retries,
     /// Events that are postponed, until a fetch has told the leader.
     postponed: Mutex<Vec<Postponed>>,
 }
@@ -110,7 +75,6 @@ impl Group {
             id: self.client.random(),
             requests: AtomicU64::new(1),
             held: Mutex::default(),
-            retries: Retries::default(),
             postponed: Mutex::default(),
         }
     }
@@ -139,8 +103,7 @@ impl Member {
                     Some(stored) => of_stored(read.dot, &stored)?,
                     None => (*required("event", event)?).try_into()?,
                 };
-                let (group, retries) = (Arc::clone(&group), self.retries.clone());
-                Ok(Delivery { event, attempt, timeout, receipt, group, retries })
+                Ok(Delivery { event, attempt, timeout, receipt, group: Arc::clone(&group) })
             });
         let mut deliveries = deliveries.collect::<Result<Vec<_>, ReadError>>()?;
         let mut held = self.held.lock();
@@ -155,13 +118,9 @@ impl Member {
         settled: &[(Bytes, Outcome)],
     ) -> Result<Vec<GroupRefused>, ReadError> {
         let Group { client, name, .. } = &self.group;
-        let settlements: &Vec<_> = &{
-            let retries = self.retries.lock();
-            let of = |(receipt, outcome): &(Bytes, Outcome)| {
-                settlement(receipt, outcome, retries.get(receipt).copied())
-            };
-            settled.iter().filter_map(of).collect()
-        };
+        let settlements =
+            settled.iter().filter_map(|(receipt, outcome)| outcome.settlement(receipt));
+        let settlements = &Vec::from_iter(settlements);
         let ask = |node: Arc<Node>| async move {
             let request = &v1::SettleRequest {
                 group: name.clone(),
@@ -178,12 +137,11 @@ impl Member {
         };
         client.session().merge_answer(&answer.session_token)?;
         let mut held = self.held.lock();
-        let mut retries = self.retries.lock();
-        for (receipt, _) in settled {
-            held.remove(receipt);
-            if let Some(Retry::Postponed(delay)) = retries.remove(receipt) {
-                let delay_ms = delay.min(POSTPONED_MAX).as_nanos().div_ceil(1_000_000) as u32;
-                self.postponed.lock().push(Postponed { receipt: receipt.clone(), delay_ms });
+        for (receipt, outcome) in settled {
+            if held.remove(receipt)
+                && let Some(postponed) = outcome.postponed(receipt)
+            {
+                self.postponed.lock().push(postponed);
             }
         }
         answer.refused.into_iter().map(|refused| Ok(refused.try_into()?)).collect()
@@ -192,7 +150,6 @@ impl Member {
     /// Gives back the events that are not settled. Other members get them at once, and no attempt is counted.
     pub async fn leave(&self) -> Result<(), ReadError> {
         self.held.lock().clear();
-        self.retries.lock().clear();
         self.ask(v1::FetchRequest { at_once: true, ..Default::default() }).await.map(drop)
     }
 
@@ -234,21 +191,4 @@ impl Member {
             ..usual
         }
     }
-}
-
-/// Returns `None` for an event that is postponed.
-fn settlement(receipt: &Bytes, outcome: &Outcome, retry: Option<Retry>) -> Option<v1::Settlement> {
-    let (outcome, reason, delay_ms) = match (outcome, retry) {
-        (Outcome::Done, _) => (Wire::Done, "", 0),
-        (Outcome::Park(reason), _) => (Wire::Park, &**reason, 0),
-        (Outcome::Retry(reason), None) => (Wire::Retry, &**reason, 0),
-        (Outcome::Retry(reason), Some(Retry::After(delay))) => {
-            // On the wire, zero stands for the group's own pause.
-            let millis = delay.as_nanos().div_ceil(1_000_000).max(1);
-            (Wire::Retry, &**reason, millis as u32)
-        }
-        (Outcome::Retry(_), Some(Retry::Postponed(_))) => return None,
-    };
-    let reason = reason.chars().take(anabranch_core::groups::REASON_BYTES).collect();
-    Some(v1::Settlement { receipt: receipt.clone(), outcome: outcome.into(), reason, delay_ms })
 }

@@ -194,7 +194,7 @@ impl<T: Target> Webhook<T> {
         };
         let post = match admitted {
             Ok(post) => post,
-            Err(delay) => return delivery.postpone(delay),
+            Err(delay) => return Outcome::Postpone(delay),
         };
         // The rest of the time is for the settlement.
         let failure = self.target.post(event, *timeout / 2).await.err();
@@ -218,7 +218,7 @@ impl<T: Target> Webhook<T> {
         if cause == Cause::Gone {
             *is_gone = true;
             self.gone.notify_one();
-            return delivery.postpone(Duration::ZERO);
+            return Outcome::Postpone(Duration::ZERO);
         } else if !was_outage && backoff.is_outage() {
             tell(Notice::Outage { reason: &reason });
         } else if !was_outage && is_new {
@@ -226,13 +226,13 @@ impl<T: Target> Webhook<T> {
         }
         match verdict {
             Verdict::Done => Outcome::Done,
-            Verdict::Retry(Some(delay)) => delivery.retry_after(delay, reason),
+            Verdict::Retry(Some(delay)) => Outcome::RetryAfter { delay, reason },
             Verdict::Retry(None) => Outcome::Retry(reason),
             Verdict::Park => {
                 tell(Notice::Parked { event, reason: &reason });
                 Outcome::Retry(reason)
             }
-            Verdict::Postpone(delay) => delivery.postpone(delay),
+            Verdict::Postpone(delay) => Outcome::Postpone(delay),
         }
     }
 

@@ -355,8 +355,6 @@ async fn the_delay_of_a_retry_outlasts_a_kill_of_the_node() {
     {
         node.done(&format!("append {stream} Placed"));
         let delivery = only(&member).await;
-        let too_long = delivery.retry_after(Duration::MAX, "later");
-        assert!(matches!(too_long, Outcome::Retry(reason) if reason.contains("7 days")));
         let outcome = delivery.retry_after(delay, "later");
         assert_eq!(member.settle(&[(delivery.receipt, outcome)]).await.unwrap(), []);
     }

@@ -2,7 +2,7 @@
 
 mod forged;
 
-use anabranch_core::groups::{HELD_MAX, PARKED_MAX, Receipt, Record, Why};
+use anabranch_core::groups::{HELD_MAX, Outcome as Stored, PARKED_MAX, Receipt, Record, Why};
 
 use super::*;
 
@@ -75,7 +75,7 @@ async fn an_appended_record_cannot_park_an_event_that_is_not_for_the_group() {
     let other = client.append("other-1", event("Queued")).await.unwrap();
     receipt = receipt.with_stamp(other.stamp);
     receipt.dot = other.first;
-    for outcome in [Outcome::Park, Outcome::Retry] {
+    for outcome in [Stored::Park, Stored::Retry] {
         let record = Record::Settled(vec![(receipt.clone(), outcome("bad".into()))]).event("work");
         let refused =
             client.append(record.stream, event(record.kind).payload(record.payload)).await;

@@ -105,7 +105,7 @@ async fn forged_receipts_leave_a_bounded_number_of_gaps() {
         let every_second = (0..2_000).map(|nth| {
             receipt.from = others.first.seq.plus(2 * nth);
             receipt.dot.seq = receipt.from;
-            (receipt.clone(), Outcome::Done)
+            (receipt.clone(), Stored::Done)
         });
         let record = Record::Settled(every_second.collect()).event("work");
         let appended =
