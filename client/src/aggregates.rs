@@ -14,7 +14,6 @@ mod operate;
 mod operation;
 mod ordered;
 mod query;
-mod support;
 mod watch;
 
 use anabranch_core::Context;
@@ -33,7 +32,6 @@ pub(crate) use operate::operate_at;
 pub use operation::Operation;
 pub use ordered::{OrderedField, OrderedValue};
 pub use query::{Comparison, Page, Query};
-pub(crate) use support::Support;
 pub use watch::Aggregates;
 
 use crate::client::{Client, MESSAGE_BYTES_MAX};

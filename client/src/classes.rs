@@ -133,11 +133,6 @@ impl Client {
     pub fn homes(&self) -> Homes {
         Classes { client: self.clone() }
     }
-
-    /// Earlier name of [`homes`](Self::homes).
-    pub fn classes(&self) -> Classes {
-        self.homes()
-    }
 }
 
 impl Classes {

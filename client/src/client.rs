@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use crate::aggregates::Support;
 use crate::append::{Append, Regions};
 use crate::base::Base;
 use crate::builder::Builder;
@@ -63,7 +62,6 @@ struct Shared {
     near: Arc<Line>,
     far: Arc<Line>,
     rng: Mutex<SmallRng>,
-    support: Support,
 }
 
 impl Client {
@@ -81,15 +79,7 @@ impl Client {
         rng: SmallRng,
     ) -> Self {
         let rng = Mutex::new(rng);
-        let shared = Arc::new(Shared {
-            regions,
-            dialer,
-            options,
-            near,
-            far,
-            rng,
-            support: Support::default(),
-        });
+        let shared = Arc::new(Shared { regions, dialer, options, near, far, rng });
         Self { shared, base: Arc::new(Base::new(0)), session, traceparent: None }
     }
 
@@ -176,9 +166,6 @@ impl Client {
     }
     pub(crate) fn base(&self) -> &Base {
         &self.base
-    }
-    pub(crate) fn support(&self) -> &Support {
-        &self.shared.support
     }
     pub(crate) fn dialer(&self) -> &Dialer {
         &self.shared.dialer

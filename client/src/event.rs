@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::aggregate::identity;
 use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::query::{tag_key, tag_of};
 use anabranch_core::{Bundle, Context, Dot, EventId, EventRef, Origin, ReadOrder, Stamp};
@@ -260,27 +259,6 @@ pub(crate) fn of_run(
     Ok(())
 }
 
-/// Takes the sources of a run's events from their bundle.
-///
-/// Only a node of release 0.1 answers with runs when it is asked for sources. It parks no region, so each event
-/// stands at its own stamp.
-pub(crate) fn add_sources(bundle: Bytes, events: &mut [Event]) -> Result<(), ReadError> {
-    let bundle = Bundle::decode_trusted(bundle)?;
-    let mut events = events.iter_mut().peekable();
-    for request in bundle.try_look()? {
-        for (nth, stored) in (0..).zip(&request.events) {
-            let Some(event) = events.next_if(|event| event.dot.seq == stored.seq) else { continue };
-            let identity = identity(stored.id, request.producer.as_ref(), nth, &event.dot);
-            event.source = Some(Box::new(Source {
-                context: bundle.header().context.clone(),
-                identity: EventId(identity.to_be_bytes()),
-                place: event.stamp,
-            }));
-        }
-    }
-    Ok(())
-}
-
 /// Converts an event that a group has delivered as it is stored.
 pub(crate) fn of_stored(dot: Dot, stored: &v1::delivery::Stored) -> Result<Event, ReadError> {
     let event = EventRef::read(&stored.event, dot.seq)?;
@@ -381,18 +359,6 @@ mod tests {
         assert_eq!(told, wanted);
         assert_eq!(events[0].metadata["trace"], "t-1");
         assert_eq!(events[0].id(), EventId::of_dot(&events[0].dot));
-    }
-
-    #[test]
-    fn a_run_of_an_old_node_gives_the_sources_of_its_events() {
-        let bundle = bundle().encoded().clone();
-        let mut events = read(bundle.clone(), 1, vec![5, 6]).unwrap();
-        add_sources(bundle, &mut events).unwrap();
-        for (nth, event) in (1..).zip(events) {
-            let identity = EventId(identity(None, None, nth, &event.dot).to_be_bytes());
-            let wanted = Source { context: Context::new(), identity, place: Stamp(7) };
-            assert_eq!(event.source.as_deref(), Some(&wanted));
-        }
     }
 
     #[test]

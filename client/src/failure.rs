@@ -7,16 +7,11 @@ use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Refusal};
 use anabranch_proto::convert::{never_sent, read_refusal, refusal_of, sources};
 use anabranch_proto::v1::refusal::Reason;
-use anabranch_proto::v1::refusal::producer_fault::Kind;
 use tonic::{Code, ConnectError, Status};
 
 use crate::append::{Appended, RetryKey};
 use crate::error::{AppendError, ReadError};
 use crate::plain::SPEAKS_TLS;
-
-/// Explanation for a node that refuses the field that holds a query. This client never leaves such a field out.
-const KNOWS_NO_QUERIES: &str =
-    "the node is of a release before 0.3.0, which has no queries; upgrade it";
 
 /// Failure of one attempt to append.
 #[derive(Debug)]
@@ -170,16 +165,9 @@ impl Failure {
         };
         match reason {
             Reason::Unknown(_) => Self::NoAnswer(status),
-            Reason::Invalid(wrong) if wrong.field.ends_with("].expected") => {
-                Self::Final(AppendError::invalid("condition", KNOWS_NO_QUERIES))
-            }
             Reason::Forgotten(forgotten) => {
                 let until_unix_ms = forgotten.until_unix_ms;
                 Self::Final(AppendError::Forgotten { until_unix_ms })
-            }
-            // A node of release 0.1 does not say up to which time it has forgotten.
-            Reason::Producer(fault) if fault.kind() == Kind::Forgotten => {
-                Self::Final(AppendError::Forgotten { until_unix_ms: 0 })
             }
             Reason::RegionsShort(short) => {
                 let appended = short.appended.ok_or(()).and_then(|wire| {
@@ -252,10 +240,6 @@ impl ReadFailure {
     /// Reads what the server answered.
     pub(crate) fn of(status: Status) -> Self {
         match refusal_of(&status).and_then(|refusal| refusal.reason) {
-            Some(Reason::Invalid(wrong)) if wrong.field == "target" => {
-                let problem = KNOWS_NO_QUERIES.into();
-                Self::Final(ReadError::Invalid { field: "query".into(), problem })
-            }
             Some(Reason::Invalid(wrong)) => Self::Final(match wrong.read_withheld() {
                 Some(withheld) => ReadError::Withheld(withheld),
                 None => ReadError::Invalid { field: wrong.field, problem: wrong.problem },
@@ -308,6 +292,7 @@ mod tests {
     use anabranch_core::event::ProducerTag;
     use anabranch_proto::convert;
     use anabranch_proto::v1::refusal;
+    use anabranch_proto::v1::refusal::producer_fault::Kind;
 
     fn read(status: Status) -> Failure {
         let tag = ProducerTag { id: ProducerId([1; 16]), epoch: 1, sequence: 5 };
@@ -351,10 +336,8 @@ mod tests {
         let Failure::Final(AppendError::Forgotten { until_unix_ms: 7 }) = forgotten else {
             panic!("{forgotten:?}");
         };
-        let old = refusal::ProducerFault { kind: Kind::Forgotten.into(), epoch: 0, sequence: 9 };
-        assert!(matches!(with(Reason::Producer(old)), Failure::Final(error) if error.is_unknown()));
         let kind = Kind::Fenced as i32;
-        let fenced = with(Reason::Producer(refusal::ProducerFault { kind, epoch: 3, sequence: 0 }));
+        let fenced = with(Reason::Producer(refusal::ProducerFault { kind, epoch: 3 }));
         let Failure::Final(AppendError::Refused(Refusal::Fenced { epoch: 3 })) = fenced else {
             panic!("{fenced:?}");
         };

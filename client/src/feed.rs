@@ -24,7 +24,7 @@ use tonic::{Request, Status, Streaming};
 use crate::call::Route;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
-use crate::event::{AppendPart, Event, add_sources, of_run};
+use crate::event::{AppendPart, Event, of_run};
 use crate::failure::ReadFailure;
 use crate::nodes::Node;
 use crate::progress::{self, Mark};
@@ -391,12 +391,7 @@ impl Feed {
         let mut events = recorded.collect::<Result<Vec<_>, _>>()?;
         events.reserve(batch.runs.iter().map(|run| run.revisions.len()).sum());
         for run in batch.runs {
-            let bundle = self.plan.with_sources.then(|| run.bundle.clone());
-            let first = events.len();
             of_run(run, self.plan.order(), &mut events)?;
-            if let Some(bundle) = bundle {
-                add_sources(bundle, &mut events[first..])?;
-            }
         }
         Ok(events)
     }

@@ -99,7 +99,7 @@ impl Client {
     }
 
     /// Returns the groups of Kafka's clients with their lag, by name. With a name, returns only that group, with its members
-    /// and partitions. Nodes of release 0.2.0 show none.
+    /// and partitions.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -113,12 +113,7 @@ impl Client {
             };
             let page = self
                 .ask(self.asking(true), |channel| async {
-                    match service(channel).list_kafka(request.clone()).await {
-                        Err(status) if status.code() == tonic::Code::Unimplemented => {
-                            Ok(tonic::Response::new(v1::ListKafkaGroupsResponse::default()))
-                        }
-                        answer => answer,
-                    }
+                    service(channel).list_kafka(request.clone()).await
                 })
                 .await?;
             let is_last = page.groups.len() < KAFKA_PAGE as usize;

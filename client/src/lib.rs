@@ -50,7 +50,6 @@ mod classes;
 mod client;
 mod conflicts;
 mod connect;
-mod deprecated;
 mod error;
 mod event;
 mod failure;
@@ -116,8 +115,6 @@ pub use conflicts::{
 };
 #[doc(hidden)]
 pub use connect::connect_endpoint;
-#[allow(deprecated)]
-pub use deprecated::{Conflict, Standing, Ticket};
 pub use error::{AppendError, Doubt, Malformed, ReadError};
 pub use event::{AppendPart, Event, IntoEvents, NewEvent, Place, Source, event};
 pub use give_up::{GiveUp, GivenUp};

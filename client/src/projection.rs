@@ -16,10 +16,8 @@ use anabranch_core::{Cursor, ReadOrder};
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_request::{All, From as WireFrom, Target};
-use anabranch_proto::v1::read_response::Frame;
 use bytes::Bytes;
 use tokio::time::timeout;
-use tonic::{Code, Response};
 
 use crate::client::Client;
 use crate::error::ReadError;
@@ -261,24 +259,11 @@ impl Projection {
     /// Returns true if the cursor of a read is past the events of its session.
     async fn includes(&self, read: &v1::ReadRequest) -> Result<bool, ProjectionError> {
         let ask = |channel| async {
-            let mut events = EventsClient::new(channel);
-            match events.includes(v1::IncludesRequest { read: Some(read.clone()) }).await {
-                // Release 0.4.0 can only tell whether any event waits.
-                Err(status) if status.code() == Code::Unimplemented => {
-                    let first = v1::ReadRequest { max_events: 1, ..read.clone() };
-                    let mut frames = events.read(first).await?.into_inner();
-                    while let Some(response) = frames.message().await? {
-                        if matches!(response.frame, Some(Frame::Batch(batch)) if !batch.events.is_empty())
-                        {
-                            return Ok(Response::new(false));
-                        }
-                    }
-                    Ok(Response::new(true))
-                }
-                answer => Ok(answer?.map(|answer| answer.includes_session)),
-            }
+            EventsClient::new(channel)
+                .includes(v1::IncludesRequest { read: Some(read.clone()) })
+                .await
         };
-        Ok(self.client.ask(self.client.asking(true), ask).await?)
+        Ok(self.client.ask(self.client.asking(true), ask).await?.includes_session)
     }
 }
 

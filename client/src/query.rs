@@ -42,7 +42,7 @@ impl EventQuery {
         Self { within: Within::Stream(stream.into()), ..self }
     }
 
-    /// Uses a query only if it has items, because earlier releases refuse every query.
+    /// Returns the target of a read. Without items, that is a plain read of the streams.
     fn into_target(self) -> Target {
         match self.within {
             within if !self.query.items.is_empty() => Target::Query((self.query, within).into()),

@@ -6,6 +6,7 @@ use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use anabranch_core::{Cursor, DecodeError, ReadOrder};
+use anabranch_proto::convert::required;
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_request::Target;
 use bytes::Bytes;
@@ -190,11 +191,7 @@ impl Read {
             .then(|| self.plan.first_cursor().unwrap_or_else(|| Cursor::start(self.plan.order())));
         let mut events = self.with_cursor().events();
         let all = events.by_ref().try_collect().await?;
-        let cursor = events.cursor().or(start).ok_or_else(|| ReadError::Invalid {
-            field: "direction".into(),
-            problem: "a backward read has no cursor at a node before release 0.4.0".into(),
-        })?;
-        Ok((all, cursor))
+        Ok((all, required("cursor", events.cursor().or(start))?))
     }
 }
 

@@ -93,13 +93,6 @@ impl Client {
         let ask = |channel| async { RetentionClient::new(channel).set_rule(request.clone()).await };
         let changed = self.ask(self.asking(true), ask).await?;
         self.session().merge_answer(&changed.session_token)?;
-        if policy.max_idle_ms.is_some() && !changed.has_max_idle {
-            let problem = "is unknown to the node's release, which has set the rule without it; upgrade first";
-            return Err(ReadError::Invalid {
-                field: "max_idle_ms".into(),
-                problem: problem.into(),
-            });
-        }
         Ok(())
     }
 

@@ -147,11 +147,10 @@ impl DevStore {
 
     /// Gives up a region that is killed or cut off, for good. Events that only it holds are lost.
     pub async fn remove(&self, region: &str) -> Result<()> {
-        // Binaries of all releases know this name.
-        self.command(&["seal", region]).await
+        self.command(&["remove", region]).await
     }
 
-    /// Earlier name of [`remove`](Self::remove).
+    /// Does the same as [`remove`](Self::remove).
     pub async fn seal(&self, region: &str) -> Result<()> {
         self.remove(region).await
     }

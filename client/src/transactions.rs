@@ -3,7 +3,7 @@
 use anabranch_proto::v1;
 use anabranch_proto::v1::transactions_client::TransactionsClient;
 use bytes::Bytes;
-use tonic::{Code, Request};
+use tonic::Request;
 
 use crate::append::Regions;
 use crate::call::Asking;
@@ -62,10 +62,6 @@ impl Client {
             })
             .await?;
         self.session().merge_answer(&prepared.session_token)?;
-        if prepared.regions.max(1) < regions {
-            let message = "the transaction is in doubt, but nodes before release 0.4.0 do not wait for other regions";
-            return Err(ReadError::Refused { code: Code::Unimplemented, message: message.into() });
-        }
         Ok(prepared.ticket)
     }
 

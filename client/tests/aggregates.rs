@@ -4,8 +4,8 @@ mod support;
 
 use anabranch_client::field::Destination;
 use anabranch_client::{
-    AppendError, Client, Comparison, DefineError, Doubt, Invalid, Operation, ReadError, Refusal,
-    event,
+    AppendError, Client, Comparison, DefineError, Doubt, Expect, Invalid, Operation, ReadError,
+    Refusal, event,
 };
 use anabranch_proto::convert::{invalid, refused};
 use anabranch_proto::v1;
@@ -33,7 +33,9 @@ async fn operations_are_prepared_once_and_appended_once_whatever_goes_unanswered
     node.script.lock().aggregates.prepares.push_back(Status::unavailable("gone"));
     node.on_append(Answer::Refuse(Status::unavailable("gone")));
     let operations = [Operation::increment("n", 5), Operation::add("tags", "x")];
-    let appended = client.aggregate("cart-1").operate(operations).await.unwrap();
+    // With an expectation, the client prepares the event in a call of its own.
+    let operate = client.aggregate("cart-1").operate(operations).expect(Expect::Exists);
+    let appended = operate.await.unwrap();
     assert!(appended.repeated);
     assert_eq!(client.session().token(), token(&[("us", 1)]), "the session has seen the write");
 
@@ -46,6 +48,14 @@ async fn operations_are_prepared_once_and_appended_once_whatever_goes_unanswered
     let wanted = r#"{"by":5,"do":"increment","field":"n"},{"do":"add","field":"tags","value":"x"}"#;
     assert_eq!(event.payload, wanted);
     assert_eq!(node.script.lock().aggregates.prepared.len(), 2, "the first was not answered");
+}
+
+#[tokio::test]
+async fn the_first_plain_operation_of_a_client_is_one_call() {
+    let node = Node::start().await;
+    node.on_append(Answer::Refuse(Status::unavailable("gone")));
+    assert!(client(&[&node]).counter("stock-1", "n").add(1).await.unwrap().repeated);
+    assert_eq!(node.script.lock().aggregates.prepared.len(), 2, "each attempt has the operations");
 }
 
 #[tokio::test]

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use anabranch_client::{Client, ReadError, Regions, event};
+use anabranch_client::{Client, event};
 use anabranch_proto::v1;
 use anabranch_proto::v1::transactions_server::{Transactions, TransactionsServer};
 use parking_lot::Mutex;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 #[derive(Clone, Default)]
 struct Node(Arc<Mutex<Vec<v1::PrepareTransactionRequest>>>);
@@ -49,13 +49,6 @@ async fn connected() -> (Node, Client) {
     let server = Server::builder().add_service(TransactionsServer::new(node.clone()));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     (node, Client::builder().region("us", [address]).build().unwrap())
-}
-
-#[tokio::test]
-async fn a_prepare_for_two_regions_fails_at_a_node_that_does_not_wait() {
-    let (_, client) = connected().await;
-    let prepared = client.prepare_replicated("sink", [("total-1", event("Counted"))], Regions(2));
-    assert!(matches!(prepared.await, Err(ReadError::Refused { code: Code::Unimplemented, .. })));
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ const YEAR: Duration = Duration::from_secs(365 * 86_400);
 pub async fn measure(args: &GrowthArgs, launch: Launch, waiting: u64) -> anyhow::Result<Figures> {
     let mut store = Store::start(args, launch).await?;
     let region = store.client.status().await?.region;
-    store.client.classes().declare("*", &region).await?;
+    store.client.homes().declare("*", &region).await?;
     let event = filler(args.payload);
     let used = store.target.used()?;
     for first in (0..waiting).step_by(BATCH as usize) {

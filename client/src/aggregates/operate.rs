@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anabranch_core::aggregate::EVENT_TYPE;
 use anabranch_core::event::category;
-use anabranch_core::format::Feature;
 use anabranch_core::{EventId, Refusal};
 use anabranch_proto::convert::{TRACEPARENT, required};
 use anabranch_proto::v1;
@@ -96,8 +95,7 @@ impl Operate {
     }
     /// Repeats operations whose outcome is unknown, like [`Append::retry_of`](crate::Append::retry_of).
     ///
-    /// The retry gets the first result, even if a list has changed since. Until the upgrade to 0.4.0 is
-    /// finalized, the outcome of such a retry stays unknown.
+    /// The retry gets the first result, even if a list has changed since.
     pub fn retry_of(mut self, retry_key: RetryKey) -> Self {
         self.retry_of = Some(retry_key);
         self
@@ -117,7 +115,7 @@ impl Operate {
     }
 
     /// Applies the operations, as `.await` does. Also returns the ids of the list elements that they have inserted, in
-    /// their order. Nodes before release 0.5.0 return none.
+    /// their order.
     ///
     /// # Errors
     /// As for an [`Append`].
@@ -156,27 +154,17 @@ impl Operate {
 
     async fn send(self) -> Result<Appended, AppendError> {
         let started = Instant::now();
-        if self.fits_one_call() && self.client.support().is_known() {
+        if self.fits_one_call() {
             return self.in_one_call(started).await;
         }
         let outcome = match self.event().await {
-            Ok(event) => {
-                if self.fits_one_call() {
-                    self.client.support().ask_now_and_then(&self.client).await;
-                }
-                self.append(event, started).await
-            }
+            Ok(event) => self.append(event, started).await,
             Err(error) => Err(self.not_prepared(error, started.elapsed())),
         };
         match outcome {
             // The first attempt has changed the list, so the retry made another event, or none. Only
             // `Operate` lets the node recognise the request.
-            Err(error)
-                if self.may_be_misplaced(&error)
-                    && self.client.support().ask(&self.client).await =>
-            {
-                self.in_one_call(started).await
-            }
+            Err(error) if self.may_be_misplaced(&error) => self.in_one_call(started).await,
             outcome => outcome,
         }
     }
@@ -292,12 +280,11 @@ pub(crate) async fn operate_at(
         service(channel).operate(request).await
     };
     // A lane has no headers, so it cannot carry the trace.
-    let response =
-        if append.traceparent.is_empty() && client.support().allows(Feature::OPERATIONS_ON_LANES) {
-            node.call(client.dialer(), message, Some(within), by_grpc).await
-        } else {
-            by_grpc(node.channel()).await
-        };
+    let response = if append.traceparent.is_empty() {
+        node.call(client.dialer(), message, Some(within), by_grpc).await
+    } else {
+        by_grpc(node.channel()).await
+    };
     Ok(response?.into_inner())
 }
 

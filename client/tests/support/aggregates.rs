@@ -5,6 +5,7 @@ use std::pin::Pin;
 
 use anabranch_proto::v1;
 use anabranch_proto::v1::aggregates_server::Aggregates;
+use anabranch_proto::v1::events_server::Events;
 use futures_util::stream::iter;
 use futures_util::{Stream, StreamExt};
 use serde_json::{Value as Json, json};
@@ -109,9 +110,13 @@ impl Aggregates for Node {
 
     async fn operate(
         &self,
-        _request: Request<v1::OperateRequest>,
+        request: Request<v1::OperateRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
-        Err(Status::unimplemented("this client prepares and appends"))
+        let v1::OperateRequest { operations, producer, .. } = request.into_inner();
+        let prepared = self.prepare(Request::new(operations.unwrap_or_default())).await?;
+        let events = Vec::from_iter(prepared.into_inner().event);
+        self.append(Request::new(v1::AppendRequest { events, producer, ..Default::default() }))
+            .await
     }
 
     async fn get(

@@ -38,7 +38,7 @@ impl Partitions {
     pub async fn lines(self, client: &Client) -> Result<Vec<Entry>, ReadError> {
         let mut lines = Vec::new();
         for (name, unix_ms) in self.0 {
-            let Some(homed) = client.classes().get(&name).await? else { continue };
+            let Some(homed) = client.homes().get(&name).await? else { continue };
             let partitions = length(client, &topic_stream(&name)).await?;
             lines.extend(
                 (partitions > 0).then(|| line(&name, unix_ms, &homed.home.region, partitions)),

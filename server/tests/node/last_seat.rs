@@ -123,7 +123,7 @@ async fn breaches(client: &Client) -> BTreeSet<(Dot, Dot)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_of_a_thousand_races_has_one_winner_while_the_home_moves() {
     let school = School::open(1_000).await;
-    let classes = school.clients[0].classes();
+    let classes = school.clients[0].homes();
     until("the home is declared", async || classes.declare("*", "eu").await.is_ok()).await;
     assert!(classes.await_all("*", SOON).await.unwrap().is_empty());
     let race = async |course| {

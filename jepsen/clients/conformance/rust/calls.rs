@@ -17,7 +17,7 @@ use crate::step::{Step, items, texts};
 
 pub async fn call(client: &Client, step: &Step) -> Result<Json> {
     let name = step.text(0);
-    let classes = client.classes();
+    let classes = client.homes();
     match step.name() {
         "delete" => drop(client.delete(name).expect(expected(step)).await?),
         "tombstone" => drop(client.tombstone(name).await?),
@@ -80,7 +80,7 @@ pub async fn call(client: &Client, step: &Step) -> Result<Json> {
 /// Performs a step that has a result.
 async fn ask(client: &Client, step: &Step) -> Result<Json> {
     let name = step.text(0);
-    let classes = client.classes();
+    let classes = client.homes();
     Ok(match step.name() {
         "flood" => {
             let spawn = |_| tokio::spawn(client.append(name, event("A")).into_future());

@@ -144,7 +144,7 @@ impl Actor {
         while client.define(DEFINITION).await.is_err() || create().await.is_err() {
             self.goes_on().await;
         }
-        let classes = client.classes();
+        let classes = client.homes();
         while self.goes_on().await {
             if classes.declare(ACCOUNTS, region_name(self.home)).await.is_ok()
                 && classes.await_all(ACCOUNTS, PAUSE).await.is_ok_and(|missing| missing.is_empty())
@@ -207,7 +207,7 @@ impl Actor {
             if self.random.random_bool(0.05) {
                 let _ = self
                     .client
-                    .classes()
+                    .homes()
                     .hand_over(HandOver::category(ACCOUNTS, region_name(self.home)))
                     .await;
             } else if let Ok(newest) =

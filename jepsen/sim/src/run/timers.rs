@@ -78,7 +78,7 @@ impl Actor {
     }
 
     async fn move_home(mut self) {
-        let homes = self.client.classes();
+        let homes = self.client.homes();
         self.alarms().busy.insert(self.name.clone());
         while self.works() {
             match self.random.random_range(0..12) {

@@ -106,13 +106,13 @@ pub async fn run(command: Command) -> Result<Exit> {
     match command {
         Command::List(args) => list(args).await,
         Command::Declare(args) => {
-            let classes = args.connect.client().await?.classes();
+            let classes = args.connect.client().await?.homes();
             let changed = classes.declare(&args.category, &args.home).await;
             let changed = changed.map(|changed| Said::changed(&args.category, changed));
             tell(&classes, &args.category, changed, &args.wait).await
         }
         Command::HandOver(args) => {
-            let classes = args.connect.client().await?.classes();
+            let classes = args.connect.client().await?.homes();
             let of = category(&args.name);
             let mut hand_over = if of == args.name {
                 HandOver::category(&args.name, &args.to)
@@ -127,7 +127,7 @@ pub async fn run(command: Command) -> Result<Exit> {
             tell(&classes, of, changed, &args.wait).await
         }
         Command::End(args) => {
-            let classes = args.connect.client().await?.classes();
+            let classes = args.connect.client().await?.homes();
             let ended = classes.end(&args.category, args.epoch).await;
             // The streams may have fallen to a pattern. The change stands even if this read fails.
             let pattern =
@@ -213,7 +213,7 @@ async fn tell(
 }
 
 async fn list(args: List) -> Result<Exit> {
-    let classes = args.connect.client().await?.classes();
+    let classes = args.connect.client().await?.homes();
     let Some(category) = args.category else {
         let all = classes.list().await.map_err(explain)?;
         if args.json {

@@ -113,7 +113,7 @@ async fn check_new(client: &Client, category: &str) -> Result<Shape> {
     let added = length(topic_stream(category)).await?;
     let is_deleted = topic.life > 0
         && added == topic.retired
-        && client.classes().get(category).await.map_err(explain)?.is_some();
+        && client.homes().get(category).await.map_err(explain)?.is_some();
     let first =
         client.streams().categories().prefix(category).limit(1).page("").await.map_err(explain)?;
     ensure!(is_deleted || first.streams.iter().all(|listed| listed.name != category), "it exists");
@@ -136,7 +136,7 @@ async fn create(client: &Client, category: &str, partitions: u32, regions: u8) -
         let configs = [(MIN_REGIONS.to_owned(), regions.to_string())].into();
         creation.request.events.push(shape.topic.with(configs).event(category));
     }
-    let classes = client.classes();
+    let classes = client.homes();
     let homed = classes.get(category).await.map_err(explain)?;
     let homed = homed.filter(|homed| homed.category == category);
     let was_homed = homed.is_some();

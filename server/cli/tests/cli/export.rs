@@ -221,7 +221,7 @@ async fn contents(region: &Region) -> Vec<String> {
     }
     // This text has no ids of elements. They change if a list needs a correction.
     lines.extend(at(region, "aggregate get stock-2").lines().skip(1).map(str::to_owned));
-    let classes = client.classes();
+    let classes = client.homes();
     lines.push(format!("{:?}", classes.get("name").await.unwrap().unwrap().home));
     lines.push(format!("{:?}", classes.handed_over("name", "").await.unwrap()));
     lines.extend(events(&client).await);

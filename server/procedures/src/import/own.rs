@@ -238,7 +238,7 @@ impl Own {
     pub async fn declare_homes(&self, client: &Client, remarks: &mut Remarks) {
         for (category, declared) in self.homes.categories() {
             let home = self.region_for(declared.home.region.as_str());
-            if let Err(error) = self.declare(&client.classes(), category, home, remarks).await {
+            if let Err(error) = self.declare(&client.homes(), category, home, remarks).await {
                 remarks.lose(&format!(
                     "the home {home} of category {category}: {error}. To choose another region, use \
                      --map-region"

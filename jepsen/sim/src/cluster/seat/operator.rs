@@ -133,7 +133,7 @@ impl Seat {
     async fn fetch_home(&self, homed: &str, heir: &RegionName) {
         let sites = self.sites.get().expect("the cluster has set them");
         let wanted = Wanted { home: self.at.0, roams: false, seed: self.seed };
-        let homes = sites.client(wanted).classes();
+        let homes = sites.client(wanted).homes();
         let hand_over = if is_pattern(homed) {
             HandOver::category(homed, heir.as_str())
         } else {

@@ -171,7 +171,7 @@ impl Actor {
     /// After the faults, from `healed` on, it only ends a default home. Each region must then show that it writes by itself.
     pub(super) async fn move_homes(mut self, healed: Duration) {
         self.decisions().busy.insert(self.name.clone());
-        let classes = self.client().classes();
+        let classes = self.client().homes();
         let here = region_name(self.home);
         let stray = format!("{SEATS}-s0");
         while self.stage() == Stage::Work {

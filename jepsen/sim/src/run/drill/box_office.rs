@@ -77,11 +77,10 @@ impl BoxOffice {
     /// Declares the homes and the group, and schedules the first month.
     pub async fn found(client: &Client, home: &str) -> Result<()> {
         for category in [SEATS, RENT, category(TILL)] {
-            if client.classes().get(category).await?.is_none_or(|known| known.category != category)
-            {
-                client.classes().declare(category, home).await?;
+            if client.homes().get(category).await?.is_none_or(|known| known.category != category) {
+                client.homes().declare(category, home).await?;
             }
-            client.classes().await_all(category, PATIENCE).await?;
+            client.homes().await_all(category, PATIENCE).await?;
         }
         client
             .group(GROUP)

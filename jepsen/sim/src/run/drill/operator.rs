@@ -243,7 +243,7 @@ impl Operator {
 
     /// Moves the default home to the kept region, as a takeover of rights asks for.
     pub async fn fetch_default_home(&self) {
-        let homes = self.client(self.kept).classes();
+        let homes = self.client(self.kept).homes();
         if homes
             .get("*")
             .await

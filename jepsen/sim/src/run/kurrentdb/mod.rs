@@ -99,7 +99,7 @@ impl Actor {
     /// Declares the home if it `is_first`, and fetches it into this region now and then.
     async fn move_home(mut self, is_first: bool) {
         let wanted = Wanted { home: self.home, roams: false, seed: self.random.random() };
-        let homes = self.sites.client(wanted).classes();
+        let homes = self.sites.client(wanted).homes();
         let here = region_name(self.home);
         self.sessions().busy.insert(self.name.clone());
         while self.stage() == Stage::Work {

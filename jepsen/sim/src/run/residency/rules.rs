@@ -85,8 +85,8 @@ impl Actor {
         while self.stage() == Stage::Work {
             let homed = if self.random.random() { HOMED } else { HUB };
             match self.random.random_range(0..6) {
-                0 => drop(self.client.classes().hand_over(HandOver::category(homed, &here)).await),
-                1..3 => drop(self.client.classes().declare(homed, &here).await),
+                0 => drop(self.client.homes().hand_over(HandOver::category(homed, &here)).await),
+                1..3 => drop(self.client.homes().declare(homed, &here).await),
                 _ => self.change_rule().await,
             }
             self.pause(6 * PAUSE).await;

@@ -177,7 +177,7 @@ impl Actor {
             Some(Refusal::HomeUnreachable { home, .. }) => Some(home.region.to_string()),
             // A home that a rule excludes is not even asked.
             Some(Refusal::NotNow(invalid)) if invalid.field == "home" => {
-                let default = self.client.classes().get("*").await.ok().flatten();
+                let default = self.client.homes().get("*").await.ok().flatten();
                 default.map(|default| default.home.region)
             }
             _ => None,

@@ -31,7 +31,7 @@ impl Actor {
 
     async fn change_rule(&mut self) {
         let client = &self.client;
-        let classes = client.classes();
+        let classes = client.homes();
         let here = region_name(self.home);
         let number = self.random.random_range(0..4_u64);
         match self.random.random_range(0..8) {

@@ -266,7 +266,7 @@ async fn a_projection_erases_a_forgotten_subject_of_a_timer_that_was_fired_early
     let of = |client: &Client| client.projection("seats").category("show").with_forgetting();
     let _running = database.run(&of(&app));
 
-    admin.classes().declare("show", "eu").await.unwrap();
+    admin.homes().declare("show", "eu").await.unwrap();
     let day = Duration::from_secs(86_400);
     let timers = [("bob", 2), ("ann", 1), ("eve", 20)]
         .map(|(who, days)| event("Sold").subject(who).schedule_after(who, day * days));
