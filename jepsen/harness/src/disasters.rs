@@ -180,7 +180,7 @@ impl Trial<'_> {
         ensure!(replaced, "the new nodes do not become voters, see operator.log");
         self.await_whole(all_places()).await?;
         let by = (region + 1) % REGIONS.len();
-        let renew = ["regions", "renew", REGIONS[region], "--within", "20"];
+        let renew = ["regions", "rebuild", REGIONS[region], "--within", "20"];
         self.until(async |trial| trial.regions[by].command(0, &renew).await).await?;
         self.append_some((region, first)).await?;
         self.await_whole(all_places()).await?;

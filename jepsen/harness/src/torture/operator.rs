@@ -42,10 +42,10 @@ impl Stage<'_> {
             Procedure::Park(time) => {
                 links.set_isolated(region, true);
                 self.say(&format!("cut {name} off, to park it"));
-                self.command(change, "park", &[]).await?;
+                self.command(change, "suspend", &[]).await?;
                 sleep(time).await;
                 links.set_isolated(region, false);
-                self.command(change, "return", &[]).await
+                self.command(change, "resume", &[]).await
             }
             Procedure::SwitchOver(time) => {
                 self.command(change, "switch-over", &[]).await?;
@@ -62,7 +62,7 @@ impl Stage<'_> {
                 self.say(&format!("cut {name} off, to seal it"));
                 sleep(time).await;
                 self.give_up(change).await?;
-                self.command(change, "seal", &[]).await
+                self.command(change, "remove", &[]).await
             }
         }
     }

@@ -18,7 +18,7 @@ use super::print::{clean, harmless};
 pub enum Command {
     List(List),
     Declare(Declare),
-    #[command(name = "move", alias = "hand-over")]
+    #[command(name = "move")]
     HandOver(Handing),
     End(End),
 }

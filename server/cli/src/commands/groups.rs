@@ -70,7 +70,7 @@ pub enum Command {
         savepoint: String,
     },
     /// Move a group to another home region
-    #[command(name = "move", alias = "hand-over")]
+    #[command(name = "move")]
     HandOver {
         #[command(flatten)]
         group: Named,
@@ -146,7 +146,7 @@ pub struct Create {
     #[arg(long)]
     regional: bool,
     /// Time that a consumer has to acknowledge an event, in seconds
-    #[arg(long = "ack-timeout", alias = "settle-within", value_name = "SECONDS")]
+    #[arg(long = "ack-timeout", value_name = "SECONDS")]
     #[arg(value_parser = super::times::seconds::<u32>, default_value_t = 30)]
     settle_within: u32,
     /// Number of failed attempts after which an event is parked (moved to the dead-letter queue)

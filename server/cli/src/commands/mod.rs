@@ -114,7 +114,7 @@ enum Command {
     Aggregate(aggregate::Command),
     #[command(subcommand)]
     Conflicts(conflicts::Command),
-    #[command(subcommand, name = "homes", alias = "classes")]
+    #[command(subcommand, name = "homes")]
     Classes(classes::Command),
     #[command(subcommand)]
     Residency(residency::Command),

@@ -55,25 +55,25 @@ pub enum Command {
     ///
     /// No event is lost. The events of the suspended region enter the global order after `anabranch regions
     /// resume`.
-    #[command(name = "suspend", alias = "park")]
+    #[command(name = "suspend")]
     Park(Loss),
     /// Resume a suspended region, so that it votes and takes part in the global order again
     ///
     /// Run this once the region is reachable. The events that it wrote while it was suspended then enter the
     /// global order.
-    #[command(name = "resume", alias = "return")]
+    #[command(name = "resume")]
     Return(Change),
     /// Force-remove a lost region; this cannot be undone
     ///
     /// Events that only the lost region holds are lost. The region that you ask becomes its successor, and
     /// takes over its homes. To remove a healthy region without a loss, use `anabranch regions leave`.
-    #[command(name = "remove", alias = "seal")]
+    #[command(name = "remove")]
     Seal(End),
     /// Bring back a region whose disks were emptied, restored or rolled back to an older copy
     ///
     /// The command force-removes the old incarnation of the region, and the region that you ask takes over its
     /// homes. Then the new incarnation joins. The command does not erase or restore any disk.
-    #[command(name = "rebuild", alias = "renew")]
+    #[command(name = "rebuild")]
     Renew {
         #[command(flatten)]
         end: End,
@@ -85,7 +85,7 @@ pub enum Command {
         #[command(flatten)]
         connect: Connect,
     },
-    #[command(name = "recover-events", alias = "recover")]
+    #[command(name = "recover-events")]
     Recover(recover::Args),
     /// Put a region on standby: it refuses appends, but still receives all events, serves reads and votes
     ///

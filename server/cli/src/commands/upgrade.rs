@@ -23,7 +23,6 @@ pub enum Command {
     /// Show the release of every node of every region
     Status(Args),
     /// Turn on the features of the new release in all regions. Earlier releases cannot run afterwards
-    #[command(alias = "finalise")]
     Finalize(Args),
 }
 

@@ -51,7 +51,7 @@ pub enum Order {
     /// Force-remove a region that is killed or cut off; this cannot be undone
     ///
     /// This runs `anabranch regions remove` in the first other running region, which takes over the homes.
-    #[command(name = "remove", alias = "seal")]
+    #[command(name = "remove")]
     Seal {
         /// Region to remove
         region: String,

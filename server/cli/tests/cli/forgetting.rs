@@ -370,7 +370,7 @@ fn recovering_lost_events_brings_back_nothing_that_was_deleted_or_forgotten() {
     shows(us, "forget p2", "p2 is forgotten");
 
     eu.spawn(anabranch::<&str>([]));
-    shows(us, &format!("regions recover --from {}", eu.endpoint), "that were appended");
+    shows(us, &format!("regions recover-events --from {}", eu.endpoint), "that were appended");
     let all = shows(us, "read --all", "Turing");
     assert!(!all.contains("Lost") && all.matches("FileChanged").count() == 2, "{all}");
     refused(us, "append user-1 Named --subject p1", "p1 is forgotten");

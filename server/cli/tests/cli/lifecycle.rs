@@ -196,7 +196,8 @@ async fn a_lost_region_is_sealed_its_losses_are_named_and_its_disks_bring_them_b
     refused(&eu, &from_eu, "both addresses belong to eu");
     follow("recover", &us, &format!("OLD={}", eu.endpoint));
     assert!(
-        at(&us, &format!("regions recover --from {}", eu.endpoint)).contains("is there already")
+        at(&us, &format!("regions recover-events --from {}", eu.endpoint))
+            .contains("is there already")
     );
     agree(&us);
     assert_eq!(at(&asia, "read --stream order-7").lines().count(), 1);

@@ -1,4 +1,4 @@
-//! Tests of the words that commands use, and of the released names that stay as aliases.
+//! Tests of the words that commands and configuration files use.
 
 use std::fs;
 
@@ -51,25 +51,6 @@ fn the_help_of_every_command_uses_the_standard_terms() {
 }
 
 #[test]
-fn each_released_name_runs_the_command_that_has_replaced_it() {
-    for (released, new) in [
-        ("classes", "homes"),
-        ("classes hand-over", "homes move"),
-        ("groups hand-over", "groups move"),
-        ("regions recover", "regions recover-events"),
-        ("regions park", "regions suspend"),
-        ("regions return", "regions resume"),
-        ("regions seal", "regions remove"),
-        ("regions renew", "regions rebuild"),
-        ("dev seal", "dev remove"),
-    ] {
-        let help = |command: &str| done(command.split(' ').chain(["--help"]));
-        assert!(help(new).contains(&format!("Usage: anabranch {new}")), "{new}");
-        assert_eq!(help(released), help(new));
-    }
-}
-
-#[test]
 fn every_listing_has_json() {
     let (_dir, eu) = one_region();
     for command in [
@@ -98,19 +79,6 @@ fn every_listing_has_json() {
         json!({"user": "ada", "has_password": false, "roles": ["shop"], "quotas": {"streams": 7}});
     let role = json!({"role": "shop", "permissions": [{"verb": "read", "streams": "order"}], "quotas": {}});
     assert_eq!(listed("access"), [user, role]);
-}
-
-#[test]
-fn new_and_released_names_change_the_same_homes_and_groups() {
-    let (_dir, eu) = one_region();
-    at(&eu, "homes declare account eu --wait");
-    at(&eu, "homes move account-1 eu --epoch 2 --wait");
-    at(&eu, "classes hand-over account-2 eu --epoch 2 --wait");
-    assert_eq!(at(&eu, "homes list account"), at(&eu, "classes list account"));
-    // A group can only be created again with the same settings.
-    at(&eu, "groups create billing --ack-timeout 7");
-    at(&eu, "groups create billing --settle-within 7");
-    assert_eq!(at(&eu, "groups move billing eu"), at(&eu, "groups hand-over billing eu"));
 }
 
 #[test]

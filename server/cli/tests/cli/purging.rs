@@ -82,7 +82,7 @@ async fn a_removed_region_that_lacks_purged_events_is_recovered_without_a_false_
     eu.spawn(anabranch::<&str>([]));
     let is_learner = |said: String| said.contains("learner");
     eventually("eu steps down", || try_at(&eu, "regions list").is_ok_and(is_learner));
-    let said = run(["regions", "recover", "--from", &eu.endpoint, "-e", &us.endpoint]);
+    let said = run(["regions", "recover-events", "--from", &eu.endpoint, "-e", &us.endpoint]);
     assert!(text(&said.stdout).ends_with("appended: 1\n"), "{said:?}");
     assert!(!text(&said.stderr).contains("may still accept appends"), "{said:?}");
 }

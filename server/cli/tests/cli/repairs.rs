@@ -56,7 +56,7 @@ fn remove(eu: &mut Region, us: &mut Region, flags: &str) {
 /// Recovers the events twice. Returns the output of the first time.
 fn recover(eu: &mut Region, us: &Region) -> String {
     eu.spawn(anabranch::<&str>([]));
-    let recover = format!("regions recover --from {}", eu.endpoint);
+    let recover = format!("regions recover-events --from {}", eu.endpoint);
     eventually("eu answers", || try_at(us, &format!("{recover} --dry-run")).is_ok());
     let said = at(us, &recover);
     assert!(at(us, &recover).ends_with("appended: 0\n"));

@@ -149,7 +149,7 @@ fn parking_names_the_waiver_and_lost_events_are_recovered_only_by_holders() {
     refused(&us, "regions remove eu", "eu is the last holder of payloads of scan,");
     at(&us, "regions remove eu --lose-payloads --within 60");
     eu.spawn(anabranch::<&str>([]));
-    let recover = format!("regions recover --from {}", eu.endpoint);
+    let recover = format!("regions recover-events --from {}", eu.endpoint);
     shows(&us, &recover, "patient-2  Named  left out: only its holders ch,eu");
     shows(&ch, &recover, "note-1  Taken  left out: it needs a residency rule that keeps it in eu");
     assert!(at(&ch, "read --stream patient-2").contains("Bob"));

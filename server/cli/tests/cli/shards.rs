@@ -105,7 +105,7 @@ fn all_shards_are_verified_sealed_and_recovered() {
     });
     eu.spawn(anabranch::<&str>([]));
     eventually("the lost events are recovered", || {
-        try_at(&us, &format!("regions recover --from {}", eu.endpoint))
+        try_at(&us, &format!("regions recover-events --from {}", eu.endpoint))
             .is_ok_and(|said| said.ends_with("appended: 6\n"))
     });
 }

@@ -155,7 +155,7 @@ async fn the_successor_fires_and_a_recovery_repeats_no_firing() {
     await_timers(&us, 1);
 
     eu.spawn(anabranch::<&str>([]));
-    let recover = format!("regions recover --from {}", eu.endpoint);
+    let recover = format!("regions recover-events --from {}", eu.endpoint);
     eventually("the lost events are recovered", || try_at(&us, &recover).is_ok());
     assert!(at(&us, &recover).ends_with("appended: 0\n"));
     assert_eq!(at(&us, "timers list"), waiting);
@@ -189,7 +189,7 @@ async fn a_recovery_leaves_out_the_appends_that_rest_on_a_cancellation_that_came
     await_timers(&us, 0);
 
     eu.spawn(anabranch::<&str>([]));
-    let recover = format!("regions recover --from {}", eu.endpoint);
+    let recover = format!("regions recover-events --from {}", eu.endpoint);
     eventually("the lost events are listed", || try_at(&us, &recover).is_ok());
     assert!(at(&us, &recover).contains("the timer has fired in the meantime"));
     let events = read(&client("us", &us), "lot-1").await;

@@ -56,8 +56,6 @@ pub(super) fn page() -> String {
             text += &format!("- Shared sets: {}\n", links.join(", "));
         }
     }
-    text += "\n## Aliases\n\nThe names of earlier releases keep working.\n\n| earlier name | name |\n|---|---|\n";
-    text += &aliases(&cli, "anabranch", "anabranch");
     text += "\n## Shared options\n";
     for (nth, (_, set)) in sets.iter().enumerate() {
         text += &format!("\n### Set {}\n\n", nth + 1);
@@ -79,27 +77,6 @@ fn gather(command: &Command, name: &str, entries: &mut Vec<Entry>) {
     for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
         gather(inner, &format!("{name} {}", inner.get_name()), entries);
     }
-}
-
-/// Returns a table row for each alias below a command, which earlier releases called `earlier`.
-fn aliases(command: &Command, earlier: &str, name: &str) -> String {
-    let mut rows = String::new();
-    for argument in command.get_arguments() {
-        for alias in argument.get_all_aliases().unwrap_or_default() {
-            let long = argument.get_long().unwrap_or_default();
-            rows += &format!("| `{earlier} --{alias}` | `{name} --{long}` |\n");
-        }
-    }
-    for inner in command.get_subcommands() {
-        let alias = inner.get_all_aliases().next();
-        let earlier = format!("{earlier} {}", alias.unwrap_or(inner.get_name()));
-        let name = format!("{name} {}", inner.get_name());
-        if alias.is_some() {
-            rows += &format!("| `{earlier}` | `{name}` |\n");
-        }
-        rows += &aliases(inner, &earlier, &name);
-    }
-    rows
 }
 
 fn describe(argument: &Arg) -> Argument {

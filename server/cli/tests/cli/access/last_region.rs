@@ -83,7 +83,7 @@ async fn a_recovery_that_would_lose_retry_keys_is_refused() {
     us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
     eu.process.spawn(anabranch::<&str>([]));
 
-    let recover = format!("regions recover --from {}", eu.url);
+    let recover = format!("regions recover-events --from {}", eu.url);
     us.await_refusal(
         &format!("{recover} --user clerk"),
         "nothing was appended: eu tells retry keys only",

@@ -70,7 +70,7 @@ async fn a_recovery_repeats_what_took_access_away_and_names_the_rest() {
     us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
     eu.process.spawn(anabranch::<&str>([]));
 
-    let recover = format!("regions recover --from {} --user admin", eu.url);
+    let recover = format!("regions recover-events --from {} --user admin", eu.url);
     us.await_done(&format!("{recover} --dry-run"));
     assert_eq!(readers(&us), ["eve", "bob", "ada"]);
     let said = us.done(&recover);

@@ -304,7 +304,7 @@ async fn a_recovered_event_keeps_its_webhook_id_and_no_other_event_has_it() {
     assert_eq!(ids.len(), 11);
     lose_eu(&mut eu, &mut us);
     eu.process.spawn(anabranch::<&str>([]));
-    let recover = format!("regions recover --from {} --user", eu.url);
+    let recover = format!("regions recover-events --from {} --user", eu.url);
     us.await_done(&format!("{recover} admin --dry-run"));
     us.refuses(&format!("{recover} operator"), "only to a user with the permission `administer`");
     us.done(&format!("{recover} admin"));

@@ -298,12 +298,13 @@ fn join_the_branch_of_eu([asia, eu, us]: [&mut Region; 3]) {
 
 fn recover_twice(member: &Region, sealed: &Region) {
     eventually("the sealed region has a leader", || {
-        try_at(member, &format!("regions recover --dry-run --from {}", sealed.endpoint)).is_ok()
+        try_at(member, &format!("regions recover-events --dry-run --from {}", sealed.endpoint))
+            .is_ok()
     });
     assert!(
-        at(member, &format!("regions recover --from {}", sealed.endpoint))
+        at(member, &format!("regions recover-events --from {}", sealed.endpoint))
             .contains("has forked after event")
     );
-    let again = at(member, &format!("regions recover --from {}", sealed.endpoint));
+    let again = at(member, &format!("regions recover-events --from {}", sealed.endpoint));
     assert!(again.ends_with("appended: 0\n"), "{again}");
 }

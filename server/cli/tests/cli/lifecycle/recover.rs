@@ -1,4 +1,4 @@
-//! `regions recover` repeats nothing that the members have written again, or will.
+//! `regions recover-events` repeats nothing that the members have written again, or will.
 
 use anabranch_client::{Appended, Client, EventId, ProducerId, event};
 
@@ -68,7 +68,7 @@ async fn retries_outputs_and_commits_are_recovered_once() {
     client.commit(&tickets[0]).await.unwrap();
     client.abort(&tickets[1]).await.unwrap();
     eu.spawn(anabranch::<&str>([]));
-    let recover = format!("regions recover --from {}", eu.endpoint);
+    let recover = format!("regions recover-events --from {}", eu.endpoint);
     eventually("the lost events are recovered", || try_at(&us, &recover).is_ok());
     assert!(at(&us, &recover).contains("in doubt again"));
     assert_eq!(
@@ -107,7 +107,7 @@ async fn a_retry_that_comes_after_the_recovery_is_not_written_again() {
     let client = client_of(&us);
     client.producer_with(ProducerId([3; 16]), 1, 1).append("fenced-1", event("New")).await.unwrap();
     eu.spawn(anabranch::<&str>([]));
-    let recover = format!("regions recover --from {}", eu.endpoint);
+    let recover = format!("regions recover-events --from {}", eu.endpoint);
     eventually("the lost events are recovered", || try_at(&us, &recover).is_ok());
     assert!(transfer(&client, 1, None).await.repeated);
     assert!(transfer(&client, 2, Some([1, 2])).await.repeated);
@@ -144,7 +144,7 @@ async fn an_append_is_recovered_whole_or_not_at_all() {
     let client = client_of(us);
     client.producer_with(ProducerId([3; 16]), 1, 1).append("fenced-1", event("New")).await.unwrap();
     eu.spawn(anabranch::<&str>([]));
-    let recover = format!("regions recover --from {}", eu.endpoint);
+    let recover = format!("regions recover-events --from {}", eu.endpoint);
     eventually("the lost events are recovered", || try_at(us, &recover).is_ok());
     let again = at(us, &recover);
 
@@ -179,7 +179,8 @@ fn the_operator_is_warned_of_a_lost_revocation_and_of_streams_that_went_on() {
     at(&us, "regions remove eu --accept-loss test");
     at(&us, "append copy-1 Lent");
     eu.spawn(anabranch::<&str>([]));
-    let recover = format!("regions recover --dry-run --from {} -e {}", eu.endpoint, us.endpoint);
+    let recover =
+        format!("regions recover-events --dry-run --from {} -e {}", eu.endpoint, us.endpoint);
     eventually("the sealed region answers", || run(recover.split(' ')).status.success());
     let output = run(recover.split(' '));
     let said = text(&output.stdout) + &text(&output.stderr);
