@@ -79,7 +79,7 @@ func (x Condition_Comparison) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Comparison.Descriptor instead.
 func (Condition_Comparison) EnumDescriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{16, 0}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{14, 0}
 }
 
 type DefineRequest struct {
@@ -506,172 +506,6 @@ func (x *SettledStatus) GetLastBadEvent() string {
 	return ""
 }
 
-// Name of `DefinitionStatus` in release 0.1. It has the same encoding.
-//
-// Deprecated: Marked as deprecated in anabranch/v1/aggregates.proto.
-type DefinitionStanding struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Definition    []byte                 `protobuf:"bytes,1,opt,name=definition,proto3" json:"definition,omitempty"`
-	Serving       bool                   `protobuf:"varint,2,opt,name=serving,proto3" json:"serving,omitempty"`
-	Position      uint64                 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
-	Events        uint64                 `protobuf:"varint,4,opt,name=events,proto3" json:"events,omitempty"`
-	BadEvents     uint64                 `protobuf:"varint,5,opt,name=bad_events,json=badEvents,proto3" json:"bad_events,omitempty"`
-	LastBadEvent  string                 `protobuf:"bytes,6,opt,name=last_bad_event,json=lastBadEvent,proto3" json:"last_bad_event,omitempty"`
-	Settled       *SettledStanding       `protobuf:"bytes,7,opt,name=settled,proto3" json:"settled,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DefinitionStanding) Reset() {
-	*x = DefinitionStanding{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[6]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DefinitionStanding) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DefinitionStanding) ProtoMessage() {}
-
-func (x *DefinitionStanding) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[6]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DefinitionStanding.ProtoReflect.Descriptor instead.
-func (*DefinitionStanding) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{6}
-}
-
-func (x *DefinitionStanding) GetDefinition() []byte {
-	if x != nil {
-		return x.Definition
-	}
-	return nil
-}
-
-func (x *DefinitionStanding) GetServing() bool {
-	if x != nil {
-		return x.Serving
-	}
-	return false
-}
-
-func (x *DefinitionStanding) GetPosition() uint64 {
-	if x != nil {
-		return x.Position
-	}
-	return 0
-}
-
-func (x *DefinitionStanding) GetEvents() uint64 {
-	if x != nil {
-		return x.Events
-	}
-	return 0
-}
-
-func (x *DefinitionStanding) GetBadEvents() uint64 {
-	if x != nil {
-		return x.BadEvents
-	}
-	return 0
-}
-
-func (x *DefinitionStanding) GetLastBadEvent() string {
-	if x != nil {
-		return x.LastBadEvent
-	}
-	return ""
-}
-
-func (x *DefinitionStanding) GetSettled() *SettledStanding {
-	if x != nil {
-		return x.Settled
-	}
-	return nil
-}
-
-// Name of `SettledStatus` in release 0.1. It has the same encoding.
-//
-// Deprecated: Marked as deprecated in anabranch/v1/aggregates.proto.
-type SettledStanding struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Position      uint64                 `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"`
-	Events        uint64                 `protobuf:"varint,2,opt,name=events,proto3" json:"events,omitempty"`
-	BadEvents     uint64                 `protobuf:"varint,3,opt,name=bad_events,json=badEvents,proto3" json:"bad_events,omitempty"`
-	LastBadEvent  string                 `protobuf:"bytes,4,opt,name=last_bad_event,json=lastBadEvent,proto3" json:"last_bad_event,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SettledStanding) Reset() {
-	*x = SettledStanding{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SettledStanding) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SettledStanding) ProtoMessage() {}
-
-func (x *SettledStanding) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SettledStanding.ProtoReflect.Descriptor instead.
-func (*SettledStanding) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *SettledStanding) GetPosition() uint64 {
-	if x != nil {
-		return x.Position
-	}
-	return 0
-}
-
-func (x *SettledStanding) GetEvents() uint64 {
-	if x != nil {
-		return x.Events
-	}
-	return 0
-}
-
-func (x *SettledStanding) GetBadEvents() uint64 {
-	if x != nil {
-		return x.BadEvents
-	}
-	return 0
-}
-
-func (x *SettledStanding) GetLastBadEvent() string {
-	if x != nil {
-		return x.LastBadEvent
-	}
-	return ""
-}
-
 type PrepareRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Stream string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
@@ -693,7 +527,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[8]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -705,7 +539,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[8]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -718,7 +552,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{8}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PrepareRequest) GetStream() string {
@@ -765,7 +599,7 @@ type PrepareResponse struct {
 
 func (x *PrepareResponse) Reset() {
 	*x = PrepareResponse{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[9]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -777,7 +611,7 @@ func (x *PrepareResponse) String() string {
 func (*PrepareResponse) ProtoMessage() {}
 
 func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[9]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +624,7 @@ func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareResponse.ProtoReflect.Descriptor instead.
 func (*PrepareResponse) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{9}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PrepareResponse) GetEvent() *NewEvent {
@@ -817,7 +651,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[10]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -829,7 +663,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[10]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -842,7 +676,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{10}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *OperateRequest) GetOperations() *PrepareRequest {
@@ -919,7 +753,7 @@ type OperateManyRequest struct {
 
 func (x *OperateManyRequest) Reset() {
 	*x = OperateManyRequest{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[11]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -931,7 +765,7 @@ func (x *OperateManyRequest) String() string {
 func (*OperateManyRequest) ProtoMessage() {}
 
 func (x *OperateManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[11]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -944,7 +778,7 @@ func (x *OperateManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateManyRequest.ProtoReflect.Descriptor instead.
 func (*OperateManyRequest) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{11}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OperateManyRequest) GetNumber() uint64 {
@@ -990,7 +824,7 @@ type GetAggregateRequest struct {
 
 func (x *GetAggregateRequest) Reset() {
 	*x = GetAggregateRequest{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[12]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +836,7 @@ func (x *GetAggregateRequest) String() string {
 func (*GetAggregateRequest) ProtoMessage() {}
 
 func (x *GetAggregateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[12]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +849,7 @@ func (x *GetAggregateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAggregateRequest.ProtoReflect.Descriptor instead.
 func (*GetAggregateRequest) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{12}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetAggregateRequest) GetStream() string {
@@ -1079,7 +913,7 @@ type Aggregate struct {
 
 func (x *Aggregate) Reset() {
 	*x = Aggregate{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[13]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1091,7 +925,7 @@ func (x *Aggregate) String() string {
 func (*Aggregate) ProtoMessage() {}
 
 func (x *Aggregate) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[13]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1104,7 +938,7 @@ func (x *Aggregate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Aggregate.ProtoReflect.Descriptor instead.
 func (*Aggregate) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{13}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Aggregate) GetStream() string {
@@ -1183,7 +1017,7 @@ type OrderedCounts struct {
 
 func (x *OrderedCounts) Reset() {
 	*x = OrderedCounts{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[14]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1195,7 +1029,7 @@ func (x *OrderedCounts) String() string {
 func (*OrderedCounts) ProtoMessage() {}
 
 func (x *OrderedCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[14]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1208,7 +1042,7 @@ func (x *OrderedCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OrderedCounts.ProtoReflect.Descriptor instead.
 func (*OrderedCounts) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{14}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *OrderedCounts) GetSettledEvents() uint64 {
@@ -1255,7 +1089,7 @@ type QueryRequest struct {
 
 func (x *QueryRequest) Reset() {
 	*x = QueryRequest{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[15]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1101,7 @@ func (x *QueryRequest) String() string {
 func (*QueryRequest) ProtoMessage() {}
 
 func (x *QueryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[15]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1114,7 @@ func (x *QueryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRequest.ProtoReflect.Descriptor instead.
 func (*QueryRequest) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{15}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *QueryRequest) GetCategory() string {
@@ -1355,7 +1189,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[16]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1201,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[16]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1214,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{16}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Condition) GetField() string {
@@ -1417,7 +1251,7 @@ type QueryResponse struct {
 
 func (x *QueryResponse) Reset() {
 	*x = QueryResponse{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[17]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1263,7 @@ func (x *QueryResponse) String() string {
 func (*QueryResponse) ProtoMessage() {}
 
 func (x *QueryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[17]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1276,7 @@ func (x *QueryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResponse.ProtoReflect.Descriptor instead.
 func (*QueryResponse) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{17}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *QueryResponse) GetAggregates() []*Aggregate {
@@ -1481,7 +1315,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[18]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1327,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[18]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1340,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{18}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ChangesRequest) GetCategory() string {
@@ -1567,7 +1401,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[19]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1579,7 +1413,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_aggregates_proto_msgTypes[19]
+	mi := &file_anabranch_v1_aggregates_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1592,7 +1426,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{19}
+	return file_anabranch_v1_aggregates_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ChangesResponse) GetAggregates() []*Aggregate {
@@ -1672,24 +1506,7 @@ const file_anabranch_v1_aggregates_proto_rawDesc = "" +
 	"\x06events\x18\x02 \x01(\x04R\x06events\x12\x1d\n" +
 	"\n" +
 	"bad_events\x18\x03 \x01(\x04R\tbadEvents\x12$\n" +
-	"\x0elast_bad_event\x18\x04 \x01(\tR\flastBadEvent\"\x84\x02\n" +
-	"\x12DefinitionStanding\x12\x1e\n" +
-	"\n" +
-	"definition\x18\x01 \x01(\fR\n" +
-	"definition\x12\x18\n" +
-	"\aserving\x18\x02 \x01(\bR\aserving\x12\x1a\n" +
-	"\bposition\x18\x03 \x01(\x04R\bposition\x12\x16\n" +
-	"\x06events\x18\x04 \x01(\x04R\x06events\x12\x1d\n" +
-	"\n" +
-	"bad_events\x18\x05 \x01(\x04R\tbadEvents\x12$\n" +
-	"\x0elast_bad_event\x18\x06 \x01(\tR\flastBadEvent\x127\n" +
-	"\asettled\x18\a \x01(\v2\x1d.anabranch.v1.SettledStandingR\asettled:\x02\x18\x01\"\x8e\x01\n" +
-	"\x0fSettledStanding\x12\x1a\n" +
-	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x16\n" +
-	"\x06events\x18\x02 \x01(\x04R\x06events\x12\x1d\n" +
-	"\n" +
-	"bad_events\x18\x03 \x01(\x04R\tbadEvents\x12$\n" +
-	"\x0elast_bad_event\x18\x04 \x01(\tR\flastBadEvent:\x02\x18\x01\"\xaa\x01\n" +
+	"\x0elast_bad_event\x18\x04 \x01(\tR\flastBadEvent\"\xaa\x01\n" +
 	"\x0ePrepareRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1e\n" +
 	"\n" +
@@ -1816,7 +1633,7 @@ func file_anabranch_v1_aggregates_proto_rawDescGZIP() []byte {
 }
 
 var file_anabranch_v1_aggregates_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_anabranch_v1_aggregates_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_anabranch_v1_aggregates_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_anabranch_v1_aggregates_proto_goTypes = []any{
 	(Condition_Comparison)(0),   // 0: anabranch.v1.Condition.Comparison
 	(*DefineRequest)(nil),       // 1: anabranch.v1.DefineRequest
@@ -1825,69 +1642,66 @@ var file_anabranch_v1_aggregates_proto_goTypes = []any{
 	(*DefinitionsResponse)(nil), // 4: anabranch.v1.DefinitionsResponse
 	(*DefinitionStatus)(nil),    // 5: anabranch.v1.DefinitionStatus
 	(*SettledStatus)(nil),       // 6: anabranch.v1.SettledStatus
-	(*DefinitionStanding)(nil),  // 7: anabranch.v1.DefinitionStanding
-	(*SettledStanding)(nil),     // 8: anabranch.v1.SettledStanding
-	(*PrepareRequest)(nil),      // 9: anabranch.v1.PrepareRequest
-	(*PrepareResponse)(nil),     // 10: anabranch.v1.PrepareResponse
-	(*OperateRequest)(nil),      // 11: anabranch.v1.OperateRequest
-	(*OperateManyRequest)(nil),  // 12: anabranch.v1.OperateManyRequest
-	(*GetAggregateRequest)(nil), // 13: anabranch.v1.GetAggregateRequest
-	(*Aggregate)(nil),           // 14: anabranch.v1.Aggregate
-	(*OrderedCounts)(nil),       // 15: anabranch.v1.OrderedCounts
-	(*QueryRequest)(nil),        // 16: anabranch.v1.QueryRequest
-	(*Condition)(nil),           // 17: anabranch.v1.Condition
-	(*QueryResponse)(nil),       // 18: anabranch.v1.QueryResponse
-	(*ChangesRequest)(nil),      // 19: anabranch.v1.ChangesRequest
-	(*ChangesResponse)(nil),     // 20: anabranch.v1.ChangesResponse
-	(*Dot)(nil),                 // 21: anabranch.v1.Dot
-	(*NewEvent)(nil),            // 22: anabranch.v1.NewEvent
-	(*Producer)(nil),            // 23: anabranch.v1.Producer
-	(*AppendRequest_Done)(nil),  // 24: anabranch.v1.AppendRequest.Done
-	(*Expectation)(nil),         // 25: anabranch.v1.Expectation
-	(*Context)(nil),             // 26: anabranch.v1.Context
-	(*AppendResponse)(nil),      // 27: anabranch.v1.AppendResponse
-	(*AppendManyResponse)(nil),  // 28: anabranch.v1.AppendManyResponse
+	(*PrepareRequest)(nil),      // 7: anabranch.v1.PrepareRequest
+	(*PrepareResponse)(nil),     // 8: anabranch.v1.PrepareResponse
+	(*OperateRequest)(nil),      // 9: anabranch.v1.OperateRequest
+	(*OperateManyRequest)(nil),  // 10: anabranch.v1.OperateManyRequest
+	(*GetAggregateRequest)(nil), // 11: anabranch.v1.GetAggregateRequest
+	(*Aggregate)(nil),           // 12: anabranch.v1.Aggregate
+	(*OrderedCounts)(nil),       // 13: anabranch.v1.OrderedCounts
+	(*QueryRequest)(nil),        // 14: anabranch.v1.QueryRequest
+	(*Condition)(nil),           // 15: anabranch.v1.Condition
+	(*QueryResponse)(nil),       // 16: anabranch.v1.QueryResponse
+	(*ChangesRequest)(nil),      // 17: anabranch.v1.ChangesRequest
+	(*ChangesResponse)(nil),     // 18: anabranch.v1.ChangesResponse
+	(*Dot)(nil),                 // 19: anabranch.v1.Dot
+	(*NewEvent)(nil),            // 20: anabranch.v1.NewEvent
+	(*Producer)(nil),            // 21: anabranch.v1.Producer
+	(*AppendRequest_Done)(nil),  // 22: anabranch.v1.AppendRequest.Done
+	(*Expectation)(nil),         // 23: anabranch.v1.Expectation
+	(*Context)(nil),             // 24: anabranch.v1.Context
+	(*AppendResponse)(nil),      // 25: anabranch.v1.AppendResponse
+	(*AppendManyResponse)(nil),  // 26: anabranch.v1.AppendManyResponse
 }
 var file_anabranch_v1_aggregates_proto_depIdxs = []int32{
-	21, // 0: anabranch.v1.DefineResponse.dot:type_name -> anabranch.v1.Dot
+	19, // 0: anabranch.v1.DefineResponse.dot:type_name -> anabranch.v1.Dot
 	5,  // 1: anabranch.v1.DefinitionsResponse.definitions:type_name -> anabranch.v1.DefinitionStatus
 	6,  // 2: anabranch.v1.DefinitionStatus.settled:type_name -> anabranch.v1.SettledStatus
-	8,  // 3: anabranch.v1.DefinitionStanding.settled:type_name -> anabranch.v1.SettledStanding
-	22, // 4: anabranch.v1.PrepareResponse.event:type_name -> anabranch.v1.NewEvent
-	9,  // 5: anabranch.v1.OperateRequest.operations:type_name -> anabranch.v1.PrepareRequest
-	23, // 6: anabranch.v1.OperateRequest.producer:type_name -> anabranch.v1.Producer
-	24, // 7: anabranch.v1.OperateRequest.done:type_name -> anabranch.v1.AppendRequest.Done
-	25, // 8: anabranch.v1.OperateRequest.expectations:type_name -> anabranch.v1.Expectation
-	11, // 9: anabranch.v1.OperateManyRequest.operate:type_name -> anabranch.v1.OperateRequest
-	26, // 10: anabranch.v1.Aggregate.cut:type_name -> anabranch.v1.Context
-	15, // 11: anabranch.v1.Aggregate.ordered:type_name -> anabranch.v1.OrderedCounts
-	17, // 12: anabranch.v1.QueryRequest.conditions:type_name -> anabranch.v1.Condition
-	0,  // 13: anabranch.v1.Condition.comparison:type_name -> anabranch.v1.Condition.Comparison
-	14, // 14: anabranch.v1.QueryResponse.aggregates:type_name -> anabranch.v1.Aggregate
-	14, // 15: anabranch.v1.ChangesResponse.aggregates:type_name -> anabranch.v1.Aggregate
-	1,  // 16: anabranch.v1.Aggregates.Define:input_type -> anabranch.v1.DefineRequest
-	3,  // 17: anabranch.v1.Aggregates.Definitions:input_type -> anabranch.v1.DefinitionsRequest
-	9,  // 18: anabranch.v1.Aggregates.Prepare:input_type -> anabranch.v1.PrepareRequest
-	11, // 19: anabranch.v1.Aggregates.Operate:input_type -> anabranch.v1.OperateRequest
-	12, // 20: anabranch.v1.Aggregates.OperateMany:input_type -> anabranch.v1.OperateManyRequest
-	13, // 21: anabranch.v1.Aggregates.Get:input_type -> anabranch.v1.GetAggregateRequest
-	13, // 22: anabranch.v1.Aggregates.Watch:input_type -> anabranch.v1.GetAggregateRequest
-	16, // 23: anabranch.v1.Aggregates.Query:input_type -> anabranch.v1.QueryRequest
-	19, // 24: anabranch.v1.Aggregates.Changes:input_type -> anabranch.v1.ChangesRequest
-	2,  // 25: anabranch.v1.Aggregates.Define:output_type -> anabranch.v1.DefineResponse
-	4,  // 26: anabranch.v1.Aggregates.Definitions:output_type -> anabranch.v1.DefinitionsResponse
-	10, // 27: anabranch.v1.Aggregates.Prepare:output_type -> anabranch.v1.PrepareResponse
-	27, // 28: anabranch.v1.Aggregates.Operate:output_type -> anabranch.v1.AppendResponse
-	28, // 29: anabranch.v1.Aggregates.OperateMany:output_type -> anabranch.v1.AppendManyResponse
-	14, // 30: anabranch.v1.Aggregates.Get:output_type -> anabranch.v1.Aggregate
-	14, // 31: anabranch.v1.Aggregates.Watch:output_type -> anabranch.v1.Aggregate
-	18, // 32: anabranch.v1.Aggregates.Query:output_type -> anabranch.v1.QueryResponse
-	20, // 33: anabranch.v1.Aggregates.Changes:output_type -> anabranch.v1.ChangesResponse
-	25, // [25:34] is the sub-list for method output_type
-	16, // [16:25] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	20, // 3: anabranch.v1.PrepareResponse.event:type_name -> anabranch.v1.NewEvent
+	7,  // 4: anabranch.v1.OperateRequest.operations:type_name -> anabranch.v1.PrepareRequest
+	21, // 5: anabranch.v1.OperateRequest.producer:type_name -> anabranch.v1.Producer
+	22, // 6: anabranch.v1.OperateRequest.done:type_name -> anabranch.v1.AppendRequest.Done
+	23, // 7: anabranch.v1.OperateRequest.expectations:type_name -> anabranch.v1.Expectation
+	9,  // 8: anabranch.v1.OperateManyRequest.operate:type_name -> anabranch.v1.OperateRequest
+	24, // 9: anabranch.v1.Aggregate.cut:type_name -> anabranch.v1.Context
+	13, // 10: anabranch.v1.Aggregate.ordered:type_name -> anabranch.v1.OrderedCounts
+	15, // 11: anabranch.v1.QueryRequest.conditions:type_name -> anabranch.v1.Condition
+	0,  // 12: anabranch.v1.Condition.comparison:type_name -> anabranch.v1.Condition.Comparison
+	12, // 13: anabranch.v1.QueryResponse.aggregates:type_name -> anabranch.v1.Aggregate
+	12, // 14: anabranch.v1.ChangesResponse.aggregates:type_name -> anabranch.v1.Aggregate
+	1,  // 15: anabranch.v1.Aggregates.Define:input_type -> anabranch.v1.DefineRequest
+	3,  // 16: anabranch.v1.Aggregates.Definitions:input_type -> anabranch.v1.DefinitionsRequest
+	7,  // 17: anabranch.v1.Aggregates.Prepare:input_type -> anabranch.v1.PrepareRequest
+	9,  // 18: anabranch.v1.Aggregates.Operate:input_type -> anabranch.v1.OperateRequest
+	10, // 19: anabranch.v1.Aggregates.OperateMany:input_type -> anabranch.v1.OperateManyRequest
+	11, // 20: anabranch.v1.Aggregates.Get:input_type -> anabranch.v1.GetAggregateRequest
+	11, // 21: anabranch.v1.Aggregates.Watch:input_type -> anabranch.v1.GetAggregateRequest
+	14, // 22: anabranch.v1.Aggregates.Query:input_type -> anabranch.v1.QueryRequest
+	17, // 23: anabranch.v1.Aggregates.Changes:input_type -> anabranch.v1.ChangesRequest
+	2,  // 24: anabranch.v1.Aggregates.Define:output_type -> anabranch.v1.DefineResponse
+	4,  // 25: anabranch.v1.Aggregates.Definitions:output_type -> anabranch.v1.DefinitionsResponse
+	8,  // 26: anabranch.v1.Aggregates.Prepare:output_type -> anabranch.v1.PrepareResponse
+	25, // 27: anabranch.v1.Aggregates.Operate:output_type -> anabranch.v1.AppendResponse
+	26, // 28: anabranch.v1.Aggregates.OperateMany:output_type -> anabranch.v1.AppendManyResponse
+	12, // 29: anabranch.v1.Aggregates.Get:output_type -> anabranch.v1.Aggregate
+	12, // 30: anabranch.v1.Aggregates.Watch:output_type -> anabranch.v1.Aggregate
+	16, // 31: anabranch.v1.Aggregates.Query:output_type -> anabranch.v1.QueryResponse
+	18, // 32: anabranch.v1.Aggregates.Changes:output_type -> anabranch.v1.ChangesResponse
+	24, // [24:33] is the sub-list for method output_type
+	15, // [15:24] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_anabranch_v1_aggregates_proto_init() }
@@ -1903,7 +1717,7 @@ func file_anabranch_v1_aggregates_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_anabranch_v1_aggregates_proto_rawDesc), len(file_anabranch_v1_aggregates_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

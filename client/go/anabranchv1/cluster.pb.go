@@ -265,7 +265,7 @@ type StatusResponse struct {
 	DeletedBytes          uint64   `protobuf:"varint,30,opt,name=deleted_bytes,json=deletedBytes,proto3" json:"deleted_bytes,omitempty"`                                // deleted events that compaction has found, and has yet to free
 	ArchivedBytes         uint64   `protobuf:"varint,31,opt,name=archived_bytes,json=archivedBytes,proto3" json:"archived_bytes,omitempty"`                             // size that the segments in the archive had when they left this node's disk
 	Shards                uint32   `protobuf:"varint,32,opt,name=shards,proto3" json:"shards,omitempty"`                                                                // number of shards of the region; all other fields are about `shard` alone
-	Format                uint32   `protobuf:"varint,33,opt,name=format,proto3" json:"format,omitempty"`                                                                // format up to which features may be used; 0 from release 0.2.0 and older
+	Format                uint32   `protobuf:"varint,33,opt,name=format,proto3" json:"format,omitempty"`                                                                // format up to which features may be used
 	NotReady              string   `protobuf:"bytes,34,opt,name=not_ready,json=notReady,proto3" json:"not_ready,omitempty"`                                             // reason why the node serves no clients, in any shard; empty if it serves them
 	TimerHolds            []string `protobuf:"bytes,35,rep,name=timer_holds,json=timerHolds,proto3" json:"timer_holds,omitempty"`                                       // holds on timers: the regions whose lost events they wait for, or "by hand"
 	OverdueTimers         uint64   `protobuf:"varint,36,opt,name=overdue_timers,json=overdueTimers,proto3" json:"overdue_timers,omitempty"`                             // number of timers that are due; counting stops at 100,000
@@ -563,7 +563,7 @@ type NodeStatus struct {
 	Voter         bool                   `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
 	MatchedIndex  *uint64                `protobuf:"varint,4,opt,name=matched_index,json=matchedIndex,proto3,oneof" json:"matched_index,omitempty"` // last log entry that it has from the leader; known to the leader only
 	LagEntries    *uint64                `protobuf:"varint,5,opt,name=lag_entries,json=lagEntries,proto3,oneof" json:"lag_entries,omitempty"`       // log entries that it lacks; known to the leader only
-	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                                      // its release; empty if it was not heard, or is 0.2.0
+	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                                      // its release; empty if it was not heard
 	Reads         uint32                 `protobuf:"varint,7,opt,name=reads,proto3" json:"reads,omitempty"`                                         // newest format that it reads; 0 if it was not heard
 	SilentMs      *uint64                `protobuf:"varint,8,opt,name=silent_ms,json=silentMs,proto3,oneof" json:"silent_ms,omitempty"`             // time since it was heard; only the leader hears all nodes
 	unknownFields protoimpl.UnknownFields

@@ -191,7 +191,6 @@ type Refusal_ProducerFault_Kind int32
 const (
 	Refusal_ProducerFault_KIND_UNSPECIFIED Refusal_ProducerFault_Kind = 0
 	Refusal_ProducerFault_FENCED           Refusal_ProducerFault_Kind = 1 // the producer has used a higher epoch
-	Refusal_ProducerFault_FORGOTTEN        Refusal_ProducerFault_Kind = 2 // deprecated: only release 0.1 sends it; see `Forgotten`
 )
 
 // Enum value maps for Refusal_ProducerFault_Kind.
@@ -199,12 +198,10 @@ var (
 	Refusal_ProducerFault_Kind_name = map[int32]string{
 		0: "KIND_UNSPECIFIED",
 		1: "FENCED",
-		2: "FORGOTTEN",
 	}
 	Refusal_ProducerFault_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
 		"FENCED":           1,
-		"FORGOTTEN":        2,
 	}
 )
 
@@ -232,7 +229,7 @@ func (x Refusal_ProducerFault_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Refusal_ProducerFault_Kind.Descriptor instead.
 func (Refusal_ProducerFault_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 10, 0}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 8, 0}
 }
 
 type IncludesRequest struct {
@@ -666,8 +663,8 @@ type NewEvent struct {
 	// A key `$tag:NAME` with an empty value is a tag: at most 32, each name of 1 to 256 bytes. The node
 	// stores a condition under `$condition`, and drops a copy of one from a request (docs/model/dynamic-consistency-boundaries.md).
 	//
-	// The key `$timer` has the id of a timer of `stream` (docs/develop/timers.md). Leave `type` empty then, so that releases
-	// before 0.4.0 refuse the append. To schedule the event, add `$type`, and either `$at` in milliseconds since 1970, or
+	// The key `$timer` has the id of a timer of `stream` (docs/develop/timers.md). Leave `type` empty then.
+	// To schedule the event, add `$type`, and either `$at` in milliseconds since 1970, or
 	// `$after` in milliseconds. To cancel the timer, add `$cancel` with an empty value. To cancel a timer only if it
 	// waits, set `$timer` to `*`, and `$cancel` to its id, or to `*` for all timers of the stream.
 	Metadata      map[string]string `protobuf:"bytes,4,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // at most 64 pairs
@@ -872,7 +869,7 @@ type Expectation_Revision struct {
 }
 
 type Expectation_Condition struct {
-	// Condition by query, at most one in an append. Leave `stream` empty. Releases before 0.3.0 refuse it.
+	// Condition by query, at most one in an append. Leave `stream` empty.
 	Condition *AppendCondition `protobuf:"bytes,6,opt,name=condition,proto3,oneof"`
 }
 
@@ -2306,7 +2303,7 @@ type ReadRequest_All_ struct {
 }
 
 type ReadRequest_Query struct {
-	Query *Query `protobuf:"bytes,22,opt,name=query,proto3,oneof"` // `filter` applies too; releases before 0.3.0 answer that the target is missing
+	Query *Query `protobuf:"bytes,22,opt,name=query,proto3,oneof"` // `filter` applies too
 }
 
 func (*ReadRequest_Stream) isReadRequest_Target() {}
@@ -2584,7 +2581,7 @@ type Source struct {
 	Context       *Context               `protobuf:"bytes,1,opt,name=context,proto3" json:"context,omitempty"`   // events of other origins that its region held
 	Identity      []byte                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"` // 16 bytes that the event shares with its retry in another region
 	Place         uint64                 `protobuf:"varint,3,opt,name=place,proto3" json:"place,omitempty"`      // HLC timestamp that sorts it in the global order: its own, unless its region was suspended
-	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`      // number of events that precede it in its append; releases before 0.4.0 send 0
+	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`      // number of events that precede it in its append
 	Producer      *Producer              `protobuf:"bytes,5,opt,name=producer,proto3" json:"producer,omitempty"` // retry key of its append, if it has one; only for callers who may `operate`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3303,7 +3300,7 @@ type Refusal_Invalid struct {
 	Problem       string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`
 	Limit         uint64                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"` // 0 if no number is involved
 	Actual        uint64                 `protobuf:"varint,4,opt,name=actual,proto3" json:"actual,omitempty"`
-	Withheld      *Refusal_Withheld      `protobuf:"bytes,5,opt,name=withheld,proto3" json:"withheld,omitempty"` // set if a residency rule is the reason; releases before 0.4.0 leave it out
+	Withheld      *Refusal_Withheld      `protobuf:"bytes,5,opt,name=withheld,proto3" json:"withheld,omitempty"` // set if a residency rule is the reason
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3530,128 +3527,17 @@ func (x *Refusal_WrongRevision) GetActual() uint64 {
 	return 0
 }
 
-// Name of `WrongRevisions` in release 0.1. It has the same encoding.
-//
-// Deprecated: Marked as deprecated in anabranch/v1/events.proto.
-type Refusal_Conflicts struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Conflicts     []*Refusal_Conflict    `protobuf:"bytes,1,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
-	More          uint32                 `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Refusal_Conflicts) Reset() {
-	*x = Refusal_Conflicts{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[38]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Refusal_Conflicts) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Refusal_Conflicts) ProtoMessage() {}
-
-func (x *Refusal_Conflicts) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[38]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Refusal_Conflicts.ProtoReflect.Descriptor instead.
-func (*Refusal_Conflicts) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 8}
-}
-
-func (x *Refusal_Conflicts) GetConflicts() []*Refusal_Conflict {
-	if x != nil {
-		return x.Conflicts
-	}
-	return nil
-}
-
-func (x *Refusal_Conflicts) GetMore() uint32 {
-	if x != nil {
-		return x.More
-	}
-	return 0
-}
-
-// Name of `WrongRevision` in release 0.1. It has the same encoding.
-//
-// Deprecated: Marked as deprecated in anabranch/v1/events.proto.
-type Refusal_Conflict struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Expectation   *Expectation           `protobuf:"bytes,1,opt,name=expectation,proto3" json:"expectation,omitempty"`
-	Actual        *uint64                `protobuf:"varint,2,opt,name=actual,proto3,oneof" json:"actual,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Refusal_Conflict) Reset() {
-	*x = Refusal_Conflict{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[39]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Refusal_Conflict) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Refusal_Conflict) ProtoMessage() {}
-
-func (x *Refusal_Conflict) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[39]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Refusal_Conflict.ProtoReflect.Descriptor instead.
-func (*Refusal_Conflict) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 9}
-}
-
-func (x *Refusal_Conflict) GetExpectation() *Expectation {
-	if x != nil {
-		return x.Expectation
-	}
-	return nil
-}
-
-func (x *Refusal_Conflict) GetActual() uint64 {
-	if x != nil && x.Actual != nil {
-		return *x.Actual
-	}
-	return 0
-}
-
 type Refusal_ProducerFault struct {
 	state         protoimpl.MessageState     `protogen:"open.v1"`
 	Kind          Refusal_ProducerFault_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=anabranch.v1.Refusal_ProducerFault_Kind" json:"kind,omitempty"`
-	Epoch         uint32                     `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`       // highest epoch seen
-	Sequence      uint64                     `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // deprecated: oldest sequence remembered, with FORGOTTEN
+	Epoch         uint32                     `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"` // highest epoch seen
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Refusal_ProducerFault) Reset() {
 	*x = Refusal_ProducerFault{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[40]
+	mi := &file_anabranch_v1_events_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +3549,7 @@ func (x *Refusal_ProducerFault) String() string {
 func (*Refusal_ProducerFault) ProtoMessage() {}
 
 func (x *Refusal_ProducerFault) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[40]
+	mi := &file_anabranch_v1_events_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +3562,7 @@ func (x *Refusal_ProducerFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_ProducerFault.ProtoReflect.Descriptor instead.
 func (*Refusal_ProducerFault) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 10}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 8}
 }
 
 func (x *Refusal_ProducerFault) GetKind() Refusal_ProducerFault_Kind {
@@ -3693,13 +3579,6 @@ func (x *Refusal_ProducerFault) GetEpoch() uint32 {
 	return 0
 }
 
-func (x *Refusal_ProducerFault) GetSequence() uint64 {
-	if x != nil {
-		return x.Sequence
-	}
-	return 0
-}
-
 // The region remembers a limited number of requests. It can no longer tell if this append was written
 // before.
 type Refusal_Forgotten struct {
@@ -3711,7 +3590,7 @@ type Refusal_Forgotten struct {
 
 func (x *Refusal_Forgotten) Reset() {
 	*x = Refusal_Forgotten{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[41]
+	mi := &file_anabranch_v1_events_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3723,7 +3602,7 @@ func (x *Refusal_Forgotten) String() string {
 func (*Refusal_Forgotten) ProtoMessage() {}
 
 func (x *Refusal_Forgotten) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[41]
+	mi := &file_anabranch_v1_events_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3736,7 +3615,7 @@ func (x *Refusal_Forgotten) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_Forgotten.ProtoReflect.Descriptor instead.
 func (*Refusal_Forgotten) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 11}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 9}
 }
 
 func (x *Refusal_Forgotten) GetUntilUnixMs() uint64 {
@@ -3748,15 +3627,16 @@ func (x *Refusal_Forgotten) GetUntilUnixMs() uint64 {
 
 type Refusal_Overload struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	What          string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
+	What          string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"` // in words; always `space on the disk` for DiskFull, and `files that may be open` for FilesShort
 	RetryAfterMs  uint32                 `protobuf:"varint,2,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
+	IsQueue       bool                   `protobuf:"varint,3,opt,name=is_queue,json=isQueue,proto3" json:"is_queue,omitempty"` // true if a queue of appends is full, which soon has room again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Refusal_Overload) Reset() {
 	*x = Refusal_Overload{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[42]
+	mi := &file_anabranch_v1_events_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3768,7 +3648,7 @@ func (x *Refusal_Overload) String() string {
 func (*Refusal_Overload) ProtoMessage() {}
 
 func (x *Refusal_Overload) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[42]
+	mi := &file_anabranch_v1_events_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3781,7 +3661,7 @@ func (x *Refusal_Overload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_Overload.ProtoReflect.Descriptor instead.
 func (*Refusal_Overload) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 12}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 10}
 }
 
 func (x *Refusal_Overload) GetWhat() string {
@@ -3798,6 +3678,13 @@ func (x *Refusal_Overload) GetRetryAfterMs() uint32 {
 	return 0
 }
 
+func (x *Refusal_Overload) GetIsQueue() bool {
+	if x != nil {
+		return x.IsQueue
+	}
+	return false
+}
+
 type Refusal_Unknown struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	WaitedMs      uint32                 `protobuf:"varint,1,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
@@ -3807,7 +3694,7 @@ type Refusal_Unknown struct {
 
 func (x *Refusal_Unknown) Reset() {
 	*x = Refusal_Unknown{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[43]
+	mi := &file_anabranch_v1_events_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3819,7 +3706,7 @@ func (x *Refusal_Unknown) String() string {
 func (*Refusal_Unknown) ProtoMessage() {}
 
 func (x *Refusal_Unknown) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[43]
+	mi := &file_anabranch_v1_events_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3832,7 +3719,7 @@ func (x *Refusal_Unknown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_Unknown.ProtoReflect.Descriptor instead.
 func (*Refusal_Unknown) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 13}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 11}
 }
 
 func (x *Refusal_Unknown) GetWaitedMs() uint32 {
@@ -3852,7 +3739,7 @@ type Refusal_NotCaughtUp struct {
 
 func (x *Refusal_NotCaughtUp) Reset() {
 	*x = Refusal_NotCaughtUp{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[44]
+	mi := &file_anabranch_v1_events_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3864,7 +3751,7 @@ func (x *Refusal_NotCaughtUp) String() string {
 func (*Refusal_NotCaughtUp) ProtoMessage() {}
 
 func (x *Refusal_NotCaughtUp) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[44]
+	mi := &file_anabranch_v1_events_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3877,7 +3764,7 @@ func (x *Refusal_NotCaughtUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_NotCaughtUp.ProtoReflect.Descriptor instead.
 func (*Refusal_NotCaughtUp) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 14}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 12}
 }
 
 func (x *Refusal_NotCaughtUp) GetMissing() *Context {
@@ -3903,7 +3790,7 @@ type Refusal_NotLeader struct {
 
 func (x *Refusal_NotLeader) Reset() {
 	*x = Refusal_NotLeader{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[45]
+	mi := &file_anabranch_v1_events_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3915,7 +3802,7 @@ func (x *Refusal_NotLeader) String() string {
 func (*Refusal_NotLeader) ProtoMessage() {}
 
 func (x *Refusal_NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[45]
+	mi := &file_anabranch_v1_events_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +3815,7 @@ func (x *Refusal_NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_NotLeader.ProtoReflect.Descriptor instead.
 func (*Refusal_NotLeader) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 15}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 13}
 }
 
 func (x *Refusal_NotLeader) GetLeader() string {
@@ -3948,7 +3835,7 @@ type Refusal_NotMember struct {
 
 func (x *Refusal_NotMember) Reset() {
 	*x = Refusal_NotMember{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[46]
+	mi := &file_anabranch_v1_events_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3960,7 +3847,7 @@ func (x *Refusal_NotMember) String() string {
 func (*Refusal_NotMember) ProtoMessage() {}
 
 func (x *Refusal_NotMember) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[46]
+	mi := &file_anabranch_v1_events_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3973,7 +3860,7 @@ func (x *Refusal_NotMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_NotMember.ProtoReflect.Descriptor instead.
 func (*Refusal_NotMember) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 16}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 14}
 }
 
 func (x *Refusal_NotMember) GetNode() uint64 {
@@ -3995,7 +3882,7 @@ type Refusal_RegionsShort struct {
 
 func (x *Refusal_RegionsShort) Reset() {
 	*x = Refusal_RegionsShort{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[47]
+	mi := &file_anabranch_v1_events_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +3894,7 @@ func (x *Refusal_RegionsShort) String() string {
 func (*Refusal_RegionsShort) ProtoMessage() {}
 
 func (x *Refusal_RegionsShort) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[47]
+	mi := &file_anabranch_v1_events_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +3907,7 @@ func (x *Refusal_RegionsShort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_RegionsShort.ProtoReflect.Descriptor instead.
 func (*Refusal_RegionsShort) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 17}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 15}
 }
 
 func (x *Refusal_RegionsShort) GetWanted() uint32 {
@@ -4054,7 +3941,7 @@ type Refusal_ClockFault struct {
 
 func (x *Refusal_ClockFault) Reset() {
 	*x = Refusal_ClockFault{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[48]
+	mi := &file_anabranch_v1_events_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4066,7 +3953,7 @@ func (x *Refusal_ClockFault) String() string {
 func (*Refusal_ClockFault) ProtoMessage() {}
 
 func (x *Refusal_ClockFault) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[48]
+	mi := &file_anabranch_v1_events_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,7 +3966,7 @@ func (x *Refusal_ClockFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_ClockFault.ProtoReflect.Descriptor instead.
 func (*Refusal_ClockFault) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 18}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 16}
 }
 
 func (x *Refusal_ClockFault) GetAheadMs() uint64 {
@@ -4109,7 +3996,7 @@ type Refusal_Forgetful struct {
 
 func (x *Refusal_Forgetful) Reset() {
 	*x = Refusal_Forgetful{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[49]
+	mi := &file_anabranch_v1_events_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4008,7 @@ func (x *Refusal_Forgetful) String() string {
 func (*Refusal_Forgetful) ProtoMessage() {}
 
 func (x *Refusal_Forgetful) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[49]
+	mi := &file_anabranch_v1_events_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4021,7 @@ func (x *Refusal_Forgetful) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_Forgetful.ProtoReflect.Descriptor instead.
 func (*Refusal_Forgetful) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 19}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 17}
 }
 
 func (x *Refusal_Forgetful) GetRegion() string {
@@ -4170,7 +4057,7 @@ type Refusal_NotHome struct {
 
 func (x *Refusal_NotHome) Reset() {
 	*x = Refusal_NotHome{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[50]
+	mi := &file_anabranch_v1_events_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4182,7 +4069,7 @@ func (x *Refusal_NotHome) String() string {
 func (*Refusal_NotHome) ProtoMessage() {}
 
 func (x *Refusal_NotHome) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[50]
+	mi := &file_anabranch_v1_events_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4195,7 +4082,7 @@ func (x *Refusal_NotHome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_NotHome.ProtoReflect.Descriptor instead.
 func (*Refusal_NotHome) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 20}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 18}
 }
 
 func (x *Refusal_NotHome) GetStream() string {
@@ -4233,7 +4120,7 @@ type Refusal_HomeUnreachable struct {
 
 func (x *Refusal_HomeUnreachable) Reset() {
 	*x = Refusal_HomeUnreachable{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[51]
+	mi := &file_anabranch_v1_events_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4132,7 @@ func (x *Refusal_HomeUnreachable) String() string {
 func (*Refusal_HomeUnreachable) ProtoMessage() {}
 
 func (x *Refusal_HomeUnreachable) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[51]
+	mi := &file_anabranch_v1_events_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4145,7 @@ func (x *Refusal_HomeUnreachable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_HomeUnreachable.ProtoReflect.Descriptor instead.
 func (*Refusal_HomeUnreachable) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 21}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 19}
 }
 
 func (x *Refusal_HomeUnreachable) GetStream() string {
@@ -4301,7 +4188,7 @@ type Refusal_HomeUnconfirmed struct {
 
 func (x *Refusal_HomeUnconfirmed) Reset() {
 	*x = Refusal_HomeUnconfirmed{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[52]
+	mi := &file_anabranch_v1_events_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4313,7 +4200,7 @@ func (x *Refusal_HomeUnconfirmed) String() string {
 func (*Refusal_HomeUnconfirmed) ProtoMessage() {}
 
 func (x *Refusal_HomeUnconfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[52]
+	mi := &file_anabranch_v1_events_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4326,7 +4213,7 @@ func (x *Refusal_HomeUnconfirmed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_HomeUnconfirmed.ProtoReflect.Descriptor instead.
 func (*Refusal_HomeUnconfirmed) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 22}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 20}
 }
 
 func (x *Refusal_HomeUnconfirmed) GetCategory() string {
@@ -4358,7 +4245,7 @@ type Refusal_RightsShort struct {
 
 func (x *Refusal_RightsShort) Reset() {
 	*x = Refusal_RightsShort{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[53]
+	mi := &file_anabranch_v1_events_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4370,7 +4257,7 @@ func (x *Refusal_RightsShort) String() string {
 func (*Refusal_RightsShort) ProtoMessage() {}
 
 func (x *Refusal_RightsShort) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[53]
+	mi := &file_anabranch_v1_events_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4383,7 +4270,7 @@ func (x *Refusal_RightsShort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal_RightsShort.ProtoReflect.Descriptor instead.
 func (*Refusal_RightsShort) Descriptor() ([]byte, []int) {
-	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 23}
+	return file_anabranch_v1_events_proto_rawDescGZIP(), []int{17, 21}
 }
 
 func (x *Refusal_RightsShort) GetStream() string {
@@ -4429,7 +4316,7 @@ type ReadRequest_All struct {
 
 func (x *ReadRequest_All) Reset() {
 	*x = ReadRequest_All{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[54]
+	mi := &file_anabranch_v1_events_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4441,7 +4328,7 @@ func (x *ReadRequest_All) String() string {
 func (*ReadRequest_All) ProtoMessage() {}
 
 func (x *ReadRequest_All) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[54]
+	mi := &file_anabranch_v1_events_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4465,7 +4352,7 @@ type ReadRequest_Start struct {
 
 func (x *ReadRequest_Start) Reset() {
 	*x = ReadRequest_Start{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[55]
+	mi := &file_anabranch_v1_events_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4477,7 +4364,7 @@ func (x *ReadRequest_Start) String() string {
 func (*ReadRequest_Start) ProtoMessage() {}
 
 func (x *ReadRequest_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[55]
+	mi := &file_anabranch_v1_events_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4501,7 +4388,7 @@ type ReadRequest_End struct {
 
 func (x *ReadRequest_End) Reset() {
 	*x = ReadRequest_End{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[56]
+	mi := &file_anabranch_v1_events_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4513,7 +4400,7 @@ func (x *ReadRequest_End) String() string {
 func (*ReadRequest_End) ProtoMessage() {}
 
 func (x *ReadRequest_End) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[56]
+	mi := &file_anabranch_v1_events_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4541,7 +4428,7 @@ type ReadResponse_Batch struct {
 
 func (x *ReadResponse_Batch) Reset() {
 	*x = ReadResponse_Batch{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[58]
+	mi := &file_anabranch_v1_events_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4553,7 +4440,7 @@ func (x *ReadResponse_Batch) String() string {
 func (*ReadResponse_Batch) ProtoMessage() {}
 
 func (x *ReadResponse_Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[58]
+	mi := &file_anabranch_v1_events_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4597,7 +4484,7 @@ type ReadResponse_Run struct {
 
 func (x *ReadResponse_Run) Reset() {
 	*x = ReadResponse_Run{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[59]
+	mi := &file_anabranch_v1_events_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4609,7 +4496,7 @@ func (x *ReadResponse_Run) String() string {
 func (*ReadResponse_Run) ProtoMessage() {}
 
 func (x *ReadResponse_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[59]
+	mi := &file_anabranch_v1_events_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4662,7 +4549,7 @@ type ReadResponse_CaughtUp struct {
 
 func (x *ReadResponse_CaughtUp) Reset() {
 	*x = ReadResponse_CaughtUp{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[60]
+	mi := &file_anabranch_v1_events_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4674,7 +4561,7 @@ func (x *ReadResponse_CaughtUp) String() string {
 func (*ReadResponse_CaughtUp) ProtoMessage() {}
 
 func (x *ReadResponse_CaughtUp) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[60]
+	mi := &file_anabranch_v1_events_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4699,7 +4586,7 @@ type ReadResponse_FellBehind struct {
 
 func (x *ReadResponse_FellBehind) Reset() {
 	*x = ReadResponse_FellBehind{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[61]
+	mi := &file_anabranch_v1_events_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4711,7 +4598,7 @@ func (x *ReadResponse_FellBehind) String() string {
 func (*ReadResponse_FellBehind) ProtoMessage() {}
 
 func (x *ReadResponse_FellBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[61]
+	mi := &file_anabranch_v1_events_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4738,7 +4625,7 @@ type ReadResponse_Heartbeat struct {
 
 func (x *ReadResponse_Heartbeat) Reset() {
 	*x = ReadResponse_Heartbeat{}
-	mi := &file_anabranch_v1_events_proto_msgTypes[62]
+	mi := &file_anabranch_v1_events_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4750,7 +4637,7 @@ func (x *ReadResponse_Heartbeat) String() string {
 func (*ReadResponse_Heartbeat) ProtoMessage() {}
 
 func (x *ReadResponse_Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_events_proto_msgTypes[62]
+	mi := &file_anabranch_v1_events_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4891,7 +4778,7 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
 	"\adetails\x18\x03 \x01(\fR\adetails\x12\x16\n" +
 	"\x06leader\x18\x04 \x01(\tR\x06leaderB\t\n" +
-	"\aoutcome\"\xb2\x1e\n" +
+	"\aoutcome\"\xeb\x1c\n" +
 	"\aRefusal\x129\n" +
 	"\ainvalid\x18\x01 \x01(\v2\x1d.anabranch.v1.Refusal.InvalidH\x00R\ainvalid\x12O\n" +
 	"\x0fwrong_revisions\x18\x02 \x01(\v2$.anabranch.v1.Refusal.WrongRevisionsH\x00R\x0ewrongRevisions\x12A\n" +
@@ -4968,28 +4855,20 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\rWrongRevision\x12;\n" +
 	"\vexpectation\x18\x01 \x01(\v2\x19.anabranch.v1.ExpectationR\vexpectation\x12\x1b\n" +
 	"\x06actual\x18\x02 \x01(\x04H\x00R\x06actual\x88\x01\x01B\t\n" +
-	"\a_actual\x1aa\n" +
-	"\tConflicts\x12<\n" +
-	"\tconflicts\x18\x01 \x03(\v2\x1e.anabranch.v1.Refusal.ConflictR\tconflicts\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\rR\x04more:\x02\x18\x01\x1as\n" +
-	"\bConflict\x12;\n" +
-	"\vexpectation\x18\x01 \x01(\v2\x19.anabranch.v1.ExpectationR\vexpectation\x12\x1b\n" +
-	"\x06actual\x18\x02 \x01(\x04H\x00R\x06actual\x88\x01\x01:\x02\x18\x01B\t\n" +
-	"\a_actual\x1a\xb8\x01\n" +
+	"\a_actual\x1a\xae\x01\n" +
 	"\rProducerFault\x12<\n" +
 	"\x04kind\x18\x01 \x01(\x0e2(.anabranch.v1.Refusal.ProducerFault.KindR\x04kind\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"7\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"9\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
-	"\x06FENCED\x10\x01\x12\r\n" +
-	"\tFORGOTTEN\x10\x02\x1a/\n" +
+	"\x06FENCED\x10\x01\"\x04\b\x02\x10\x02*\tFORGOTTENJ\x04\b\x03\x10\x04R\bsequence\x1a/\n" +
 	"\tForgotten\x12\"\n" +
-	"\runtil_unix_ms\x18\x01 \x01(\x04R\vuntilUnixMs\x1aD\n" +
+	"\runtil_unix_ms\x18\x01 \x01(\x04R\vuntilUnixMs\x1a_\n" +
 	"\bOverload\x12\x12\n" +
 	"\x04what\x18\x01 \x01(\tR\x04what\x12$\n" +
-	"\x0eretry_after_ms\x18\x02 \x01(\rR\fretryAfterMs\x1a&\n" +
+	"\x0eretry_after_ms\x18\x02 \x01(\rR\fretryAfterMs\x12\x19\n" +
+	"\bis_queue\x18\x03 \x01(\bR\aisQueue\x1a&\n" +
 	"\aUnknown\x12\x1b\n" +
 	"\twaited_ms\x18\x01 \x01(\rR\bwaitedMs\x1a[\n" +
 	"\vNotCaughtUp\x12/\n" +
@@ -5147,7 +5026,7 @@ func file_anabranch_v1_events_proto_rawDescGZIP() []byte {
 }
 
 var file_anabranch_v1_events_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_anabranch_v1_events_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
+var file_anabranch_v1_events_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_anabranch_v1_events_proto_goTypes = []any{
 	(Direction)(0),                    // 0: anabranch.v1.Direction
 	(Refusal_Group_Why)(0),            // 1: anabranch.v1.Refusal.Group.Why
@@ -5191,35 +5070,33 @@ var file_anabranch_v1_events_proto_goTypes = []any{
 	(*Refusal_Withheld)(nil),          // 39: anabranch.v1.Refusal.Withheld
 	(*Refusal_WrongRevisions)(nil),    // 40: anabranch.v1.Refusal.WrongRevisions
 	(*Refusal_WrongRevision)(nil),     // 41: anabranch.v1.Refusal.WrongRevision
-	(*Refusal_Conflicts)(nil),         // 42: anabranch.v1.Refusal.Conflicts
-	(*Refusal_Conflict)(nil),          // 43: anabranch.v1.Refusal.Conflict
-	(*Refusal_ProducerFault)(nil),     // 44: anabranch.v1.Refusal.ProducerFault
-	(*Refusal_Forgotten)(nil),         // 45: anabranch.v1.Refusal.Forgotten
-	(*Refusal_Overload)(nil),          // 46: anabranch.v1.Refusal.Overload
-	(*Refusal_Unknown)(nil),           // 47: anabranch.v1.Refusal.Unknown
-	(*Refusal_NotCaughtUp)(nil),       // 48: anabranch.v1.Refusal.NotCaughtUp
-	(*Refusal_NotLeader)(nil),         // 49: anabranch.v1.Refusal.NotLeader
-	(*Refusal_NotMember)(nil),         // 50: anabranch.v1.Refusal.NotMember
-	(*Refusal_RegionsShort)(nil),      // 51: anabranch.v1.Refusal.RegionsShort
-	(*Refusal_ClockFault)(nil),        // 52: anabranch.v1.Refusal.ClockFault
-	(*Refusal_Forgetful)(nil),         // 53: anabranch.v1.Refusal.Forgetful
-	(*Refusal_NotHome)(nil),           // 54: anabranch.v1.Refusal.NotHome
-	(*Refusal_HomeUnreachable)(nil),   // 55: anabranch.v1.Refusal.HomeUnreachable
-	(*Refusal_HomeUnconfirmed)(nil),   // 56: anabranch.v1.Refusal.HomeUnconfirmed
-	(*Refusal_RightsShort)(nil),       // 57: anabranch.v1.Refusal.RightsShort
-	(*ReadRequest_All)(nil),           // 58: anabranch.v1.ReadRequest.All
-	(*ReadRequest_Start)(nil),         // 59: anabranch.v1.ReadRequest.Start
-	(*ReadRequest_End)(nil),           // 60: anabranch.v1.ReadRequest.End
-	nil,                               // 61: anabranch.v1.RecordedEvent.MetadataEntry
-	(*ReadResponse_Batch)(nil),        // 62: anabranch.v1.ReadResponse.Batch
-	(*ReadResponse_Run)(nil),          // 63: anabranch.v1.ReadResponse.Run
-	(*ReadResponse_CaughtUp)(nil),     // 64: anabranch.v1.ReadResponse.CaughtUp
-	(*ReadResponse_FellBehind)(nil),   // 65: anabranch.v1.ReadResponse.FellBehind
-	(*ReadResponse_Heartbeat)(nil),    // 66: anabranch.v1.ReadResponse.Heartbeat
-	(*Dot)(nil),                       // 67: anabranch.v1.Dot
-	(Order)(0),                        // 68: anabranch.v1.Order
-	(*Concurrency)(nil),               // 69: anabranch.v1.Concurrency
-	(*Context)(nil),                   // 70: anabranch.v1.Context
+	(*Refusal_ProducerFault)(nil),     // 42: anabranch.v1.Refusal.ProducerFault
+	(*Refusal_Forgotten)(nil),         // 43: anabranch.v1.Refusal.Forgotten
+	(*Refusal_Overload)(nil),          // 44: anabranch.v1.Refusal.Overload
+	(*Refusal_Unknown)(nil),           // 45: anabranch.v1.Refusal.Unknown
+	(*Refusal_NotCaughtUp)(nil),       // 46: anabranch.v1.Refusal.NotCaughtUp
+	(*Refusal_NotLeader)(nil),         // 47: anabranch.v1.Refusal.NotLeader
+	(*Refusal_NotMember)(nil),         // 48: anabranch.v1.Refusal.NotMember
+	(*Refusal_RegionsShort)(nil),      // 49: anabranch.v1.Refusal.RegionsShort
+	(*Refusal_ClockFault)(nil),        // 50: anabranch.v1.Refusal.ClockFault
+	(*Refusal_Forgetful)(nil),         // 51: anabranch.v1.Refusal.Forgetful
+	(*Refusal_NotHome)(nil),           // 52: anabranch.v1.Refusal.NotHome
+	(*Refusal_HomeUnreachable)(nil),   // 53: anabranch.v1.Refusal.HomeUnreachable
+	(*Refusal_HomeUnconfirmed)(nil),   // 54: anabranch.v1.Refusal.HomeUnconfirmed
+	(*Refusal_RightsShort)(nil),       // 55: anabranch.v1.Refusal.RightsShort
+	(*ReadRequest_All)(nil),           // 56: anabranch.v1.ReadRequest.All
+	(*ReadRequest_Start)(nil),         // 57: anabranch.v1.ReadRequest.Start
+	(*ReadRequest_End)(nil),           // 58: anabranch.v1.ReadRequest.End
+	nil,                               // 59: anabranch.v1.RecordedEvent.MetadataEntry
+	(*ReadResponse_Batch)(nil),        // 60: anabranch.v1.ReadResponse.Batch
+	(*ReadResponse_Run)(nil),          // 61: anabranch.v1.ReadResponse.Run
+	(*ReadResponse_CaughtUp)(nil),     // 62: anabranch.v1.ReadResponse.CaughtUp
+	(*ReadResponse_FellBehind)(nil),   // 63: anabranch.v1.ReadResponse.FellBehind
+	(*ReadResponse_Heartbeat)(nil),    // 64: anabranch.v1.ReadResponse.Heartbeat
+	(*Dot)(nil),                       // 65: anabranch.v1.Dot
+	(Order)(0),                        // 66: anabranch.v1.Order
+	(*Concurrency)(nil),               // 67: anabranch.v1.Concurrency
+	(*Context)(nil),                   // 68: anabranch.v1.Context
 }
 var file_anabranch_v1_events_proto_depIdxs = []int32{
 	22, // 0: anabranch.v1.IncludesRequest.read:type_name -> anabranch.v1.ReadRequest
@@ -5236,80 +5113,78 @@ var file_anabranch_v1_events_proto_depIdxs = []int32{
 	12, // 11: anabranch.v1.AppendRequest.expectations:type_name -> anabranch.v1.Expectation
 	15, // 12: anabranch.v1.AppendRequest.producer:type_name -> anabranch.v1.Producer
 	32, // 13: anabranch.v1.AppendRequest.done:type_name -> anabranch.v1.AppendRequest.Done
-	67, // 14: anabranch.v1.AppendResponse.first:type_name -> anabranch.v1.Dot
+	65, // 14: anabranch.v1.AppendResponse.first:type_name -> anabranch.v1.Dot
 	17, // 15: anabranch.v1.AppendResponse.revisions:type_name -> anabranch.v1.StreamRevision
 	16, // 16: anabranch.v1.AppendManyRequest.append:type_name -> anabranch.v1.AppendRequest
 	18, // 17: anabranch.v1.AppendManyResponse.appended:type_name -> anabranch.v1.AppendResponse
 	33, // 18: anabranch.v1.AppendManyResponse.failed:type_name -> anabranch.v1.AppendManyResponse.Failed
 	38, // 19: anabranch.v1.Refusal.invalid:type_name -> anabranch.v1.Refusal.Invalid
 	40, // 20: anabranch.v1.Refusal.wrong_revisions:type_name -> anabranch.v1.Refusal.WrongRevisions
-	44, // 21: anabranch.v1.Refusal.producer:type_name -> anabranch.v1.Refusal.ProducerFault
-	46, // 22: anabranch.v1.Refusal.overload:type_name -> anabranch.v1.Refusal.Overload
-	47, // 23: anabranch.v1.Refusal.unknown:type_name -> anabranch.v1.Refusal.Unknown
-	48, // 24: anabranch.v1.Refusal.not_caught_up:type_name -> anabranch.v1.Refusal.NotCaughtUp
-	49, // 25: anabranch.v1.Refusal.not_leader:type_name -> anabranch.v1.Refusal.NotLeader
-	51, // 26: anabranch.v1.Refusal.regions_short:type_name -> anabranch.v1.Refusal.RegionsShort
-	52, // 27: anabranch.v1.Refusal.clock:type_name -> anabranch.v1.Refusal.ClockFault
-	53, // 28: anabranch.v1.Refusal.forgetful:type_name -> anabranch.v1.Refusal.Forgetful
-	54, // 29: anabranch.v1.Refusal.not_home:type_name -> anabranch.v1.Refusal.NotHome
-	56, // 30: anabranch.v1.Refusal.home_unconfirmed:type_name -> anabranch.v1.Refusal.HomeUnconfirmed
-	57, // 31: anabranch.v1.Refusal.rights_short:type_name -> anabranch.v1.Refusal.RightsShort
-	55, // 32: anabranch.v1.Refusal.home_unreachable:type_name -> anabranch.v1.Refusal.HomeUnreachable
-	50, // 33: anabranch.v1.Refusal.not_member:type_name -> anabranch.v1.Refusal.NotMember
-	45, // 34: anabranch.v1.Refusal.forgotten:type_name -> anabranch.v1.Refusal.Forgotten
+	42, // 21: anabranch.v1.Refusal.producer:type_name -> anabranch.v1.Refusal.ProducerFault
+	44, // 22: anabranch.v1.Refusal.overload:type_name -> anabranch.v1.Refusal.Overload
+	45, // 23: anabranch.v1.Refusal.unknown:type_name -> anabranch.v1.Refusal.Unknown
+	46, // 24: anabranch.v1.Refusal.not_caught_up:type_name -> anabranch.v1.Refusal.NotCaughtUp
+	47, // 25: anabranch.v1.Refusal.not_leader:type_name -> anabranch.v1.Refusal.NotLeader
+	49, // 26: anabranch.v1.Refusal.regions_short:type_name -> anabranch.v1.Refusal.RegionsShort
+	50, // 27: anabranch.v1.Refusal.clock:type_name -> anabranch.v1.Refusal.ClockFault
+	51, // 28: anabranch.v1.Refusal.forgetful:type_name -> anabranch.v1.Refusal.Forgetful
+	52, // 29: anabranch.v1.Refusal.not_home:type_name -> anabranch.v1.Refusal.NotHome
+	54, // 30: anabranch.v1.Refusal.home_unconfirmed:type_name -> anabranch.v1.Refusal.HomeUnconfirmed
+	55, // 31: anabranch.v1.Refusal.rights_short:type_name -> anabranch.v1.Refusal.RightsShort
+	53, // 32: anabranch.v1.Refusal.home_unreachable:type_name -> anabranch.v1.Refusal.HomeUnreachable
+	48, // 33: anabranch.v1.Refusal.not_member:type_name -> anabranch.v1.Refusal.NotMember
+	43, // 34: anabranch.v1.Refusal.forgotten:type_name -> anabranch.v1.Refusal.Forgotten
 	36, // 35: anabranch.v1.Refusal.write_lost:type_name -> anabranch.v1.Refusal.WriteLost
 	37, // 36: anabranch.v1.Refusal.inactive:type_name -> anabranch.v1.Refusal.Inactive
 	35, // 37: anabranch.v1.Refusal.group:type_name -> anabranch.v1.Refusal.Group
 	34, // 38: anabranch.v1.Refusal.condition_failed:type_name -> anabranch.v1.Refusal.ConditionFailed
-	58, // 39: anabranch.v1.ReadRequest.all:type_name -> anabranch.v1.ReadRequest.All
+	56, // 39: anabranch.v1.ReadRequest.all:type_name -> anabranch.v1.ReadRequest.All
 	13, // 40: anabranch.v1.ReadRequest.query:type_name -> anabranch.v1.Query
-	68, // 41: anabranch.v1.ReadRequest.order:type_name -> anabranch.v1.Order
+	66, // 41: anabranch.v1.ReadRequest.order:type_name -> anabranch.v1.Order
 	0,  // 42: anabranch.v1.ReadRequest.direction:type_name -> anabranch.v1.Direction
-	59, // 43: anabranch.v1.ReadRequest.start:type_name -> anabranch.v1.ReadRequest.Start
-	60, // 44: anabranch.v1.ReadRequest.end:type_name -> anabranch.v1.ReadRequest.End
+	57, // 43: anabranch.v1.ReadRequest.start:type_name -> anabranch.v1.ReadRequest.Start
+	58, // 44: anabranch.v1.ReadRequest.end:type_name -> anabranch.v1.ReadRequest.End
 	23, // 45: anabranch.v1.ReadRequest.filter:type_name -> anabranch.v1.Filter
-	67, // 46: anabranch.v1.RecordedEvent.dot:type_name -> anabranch.v1.Dot
-	61, // 47: anabranch.v1.RecordedEvent.metadata:type_name -> anabranch.v1.RecordedEvent.MetadataEntry
-	69, // 48: anabranch.v1.RecordedEvent.concurrency:type_name -> anabranch.v1.Concurrency
+	65, // 46: anabranch.v1.RecordedEvent.dot:type_name -> anabranch.v1.Dot
+	59, // 47: anabranch.v1.RecordedEvent.metadata:type_name -> anabranch.v1.RecordedEvent.MetadataEntry
+	67, // 48: anabranch.v1.RecordedEvent.concurrency:type_name -> anabranch.v1.Concurrency
 	25, // 49: anabranch.v1.RecordedEvent.source:type_name -> anabranch.v1.Source
-	70, // 50: anabranch.v1.Source.context:type_name -> anabranch.v1.Context
+	68, // 50: anabranch.v1.Source.context:type_name -> anabranch.v1.Context
 	15, // 51: anabranch.v1.Source.producer:type_name -> anabranch.v1.Producer
-	62, // 52: anabranch.v1.ReadResponse.batch:type_name -> anabranch.v1.ReadResponse.Batch
-	64, // 53: anabranch.v1.ReadResponse.caught_up:type_name -> anabranch.v1.ReadResponse.CaughtUp
-	65, // 54: anabranch.v1.ReadResponse.fell_behind:type_name -> anabranch.v1.ReadResponse.FellBehind
-	66, // 55: anabranch.v1.ReadResponse.heartbeat:type_name -> anabranch.v1.ReadResponse.Heartbeat
-	67, // 56: anabranch.v1.Refusal.ConditionFailed.event:type_name -> anabranch.v1.Dot
+	60, // 52: anabranch.v1.ReadResponse.batch:type_name -> anabranch.v1.ReadResponse.Batch
+	62, // 53: anabranch.v1.ReadResponse.caught_up:type_name -> anabranch.v1.ReadResponse.CaughtUp
+	63, // 54: anabranch.v1.ReadResponse.fell_behind:type_name -> anabranch.v1.ReadResponse.FellBehind
+	64, // 55: anabranch.v1.ReadResponse.heartbeat:type_name -> anabranch.v1.ReadResponse.Heartbeat
+	65, // 56: anabranch.v1.Refusal.ConditionFailed.event:type_name -> anabranch.v1.Dot
 	1,  // 57: anabranch.v1.Refusal.Group.why:type_name -> anabranch.v1.Refusal.Group.Why
-	67, // 58: anabranch.v1.Refusal.Group.event:type_name -> anabranch.v1.Dot
-	67, // 59: anabranch.v1.Refusal.WriteLost.first:type_name -> anabranch.v1.Dot
+	65, // 58: anabranch.v1.Refusal.Group.event:type_name -> anabranch.v1.Dot
+	65, // 59: anabranch.v1.Refusal.WriteLost.first:type_name -> anabranch.v1.Dot
 	2,  // 60: anabranch.v1.Refusal.Inactive.why:type_name -> anabranch.v1.Refusal.Inactive.Why
 	39, // 61: anabranch.v1.Refusal.Invalid.withheld:type_name -> anabranch.v1.Refusal.Withheld
 	41, // 62: anabranch.v1.Refusal.WrongRevisions.found:type_name -> anabranch.v1.Refusal.WrongRevision
 	12, // 63: anabranch.v1.Refusal.WrongRevision.expectation:type_name -> anabranch.v1.Expectation
-	43, // 64: anabranch.v1.Refusal.Conflicts.conflicts:type_name -> anabranch.v1.Refusal.Conflict
-	12, // 65: anabranch.v1.Refusal.Conflict.expectation:type_name -> anabranch.v1.Expectation
-	3,  // 66: anabranch.v1.Refusal.ProducerFault.kind:type_name -> anabranch.v1.Refusal.ProducerFault.Kind
-	70, // 67: anabranch.v1.Refusal.NotCaughtUp.missing:type_name -> anabranch.v1.Context
-	18, // 68: anabranch.v1.Refusal.RegionsShort.appended:type_name -> anabranch.v1.AppendResponse
-	24, // 69: anabranch.v1.ReadResponse.Batch.events:type_name -> anabranch.v1.RecordedEvent
-	63, // 70: anabranch.v1.ReadResponse.Batch.runs:type_name -> anabranch.v1.ReadResponse.Run
-	16, // 71: anabranch.v1.Events.Append:input_type -> anabranch.v1.AppendRequest
-	19, // 72: anabranch.v1.Events.AppendMany:input_type -> anabranch.v1.AppendManyRequest
-	22, // 73: anabranch.v1.Events.Read:input_type -> anabranch.v1.ReadRequest
-	8,  // 74: anabranch.v1.Events.ListStreams:input_type -> anabranch.v1.ListStreamsRequest
-	6,  // 75: anabranch.v1.Events.GiveUp:input_type -> anabranch.v1.GiveUpRequest
-	4,  // 76: anabranch.v1.Events.Includes:input_type -> anabranch.v1.IncludesRequest
-	18, // 77: anabranch.v1.Events.Append:output_type -> anabranch.v1.AppendResponse
-	20, // 78: anabranch.v1.Events.AppendMany:output_type -> anabranch.v1.AppendManyResponse
-	26, // 79: anabranch.v1.Events.Read:output_type -> anabranch.v1.ReadResponse
-	9,  // 80: anabranch.v1.Events.ListStreams:output_type -> anabranch.v1.ListStreamsResponse
-	7,  // 81: anabranch.v1.Events.GiveUp:output_type -> anabranch.v1.GiveUpResponse
-	5,  // 82: anabranch.v1.Events.Includes:output_type -> anabranch.v1.IncludesResponse
-	77, // [77:83] is the sub-list for method output_type
-	71, // [71:77] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	3,  // 64: anabranch.v1.Refusal.ProducerFault.kind:type_name -> anabranch.v1.Refusal.ProducerFault.Kind
+	68, // 65: anabranch.v1.Refusal.NotCaughtUp.missing:type_name -> anabranch.v1.Context
+	18, // 66: anabranch.v1.Refusal.RegionsShort.appended:type_name -> anabranch.v1.AppendResponse
+	24, // 67: anabranch.v1.ReadResponse.Batch.events:type_name -> anabranch.v1.RecordedEvent
+	61, // 68: anabranch.v1.ReadResponse.Batch.runs:type_name -> anabranch.v1.ReadResponse.Run
+	16, // 69: anabranch.v1.Events.Append:input_type -> anabranch.v1.AppendRequest
+	19, // 70: anabranch.v1.Events.AppendMany:input_type -> anabranch.v1.AppendManyRequest
+	22, // 71: anabranch.v1.Events.Read:input_type -> anabranch.v1.ReadRequest
+	8,  // 72: anabranch.v1.Events.ListStreams:input_type -> anabranch.v1.ListStreamsRequest
+	6,  // 73: anabranch.v1.Events.GiveUp:input_type -> anabranch.v1.GiveUpRequest
+	4,  // 74: anabranch.v1.Events.Includes:input_type -> anabranch.v1.IncludesRequest
+	18, // 75: anabranch.v1.Events.Append:output_type -> anabranch.v1.AppendResponse
+	20, // 76: anabranch.v1.Events.AppendMany:output_type -> anabranch.v1.AppendManyResponse
+	26, // 77: anabranch.v1.Events.Read:output_type -> anabranch.v1.ReadResponse
+	9,  // 78: anabranch.v1.Events.ListStreams:output_type -> anabranch.v1.ListStreamsResponse
+	7,  // 79: anabranch.v1.Events.GiveUp:output_type -> anabranch.v1.GiveUpResponse
+	5,  // 80: anabranch.v1.Events.Includes:output_type -> anabranch.v1.IncludesResponse
+	75, // [75:81] is the sub-list for method output_type
+	69, // [69:75] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_anabranch_v1_events_proto_init() }
@@ -5379,14 +5254,13 @@ func file_anabranch_v1_events_proto_init() {
 		(*ReadResponse_Heartbeat_)(nil),
 	}
 	file_anabranch_v1_events_proto_msgTypes[37].OneofWrappers = []any{}
-	file_anabranch_v1_events_proto_msgTypes[39].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_anabranch_v1_events_proto_rawDesc), len(file_anabranch_v1_events_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   63,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

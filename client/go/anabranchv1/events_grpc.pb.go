@@ -42,7 +42,7 @@ const (
 // the other, up to 16 KiB in all. The token of a response covers what the token of its request covered.
 //
 // Within one region, the request metadata `anabranch-linearizable: true` replaces the token of a read, in any service.
-// The node then first waits until it holds everything that its region has acknowledged. Releases before 0.5.0 ignore it.
+// The node then first waits until it holds everything that its region has acknowledged.
 type EventsClient interface {
 	// Appends events to one or more streams of one shard. Either all events are written or none.
 	//
@@ -215,7 +215,7 @@ func (c *eventsClient) Includes(ctx context.Context, in *IncludesRequest, opts .
 // the other, up to 16 KiB in all. The token of a response covers what the token of its request covered.
 //
 // Within one region, the request metadata `anabranch-linearizable: true` replaces the token of a read, in any service.
-// The node then first waits until it holds everything that its region has acknowledged. Releases before 0.5.0 ignore it.
+// The node then first waits until it holds everything that its region has acknowledged.
 type EventsServer interface {
 	// Appends events to one or more streams of one shard. Either all events are written or none.
 	//

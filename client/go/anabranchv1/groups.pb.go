@@ -1336,7 +1336,7 @@ type FetchRequest struct {
 	// go out again, and no attempt is used up. The call returns no events.
 	Returned [][]byte `protobuf:"bytes,12,rep,name=returned,proto3" json:"returned,omitempty"`
 	// Events that the consumer gives back, and that should not come again at once. They use up no attempt, and their
-	// streams wait. A new leader forgets the delay, and releases before 0.5.0 ignore it. At most 500.
+	// streams wait. A new leader forgets the delay. At most 500.
 	Postponed     []*FetchRequest_Postponed `protobuf:"bytes,13,rep,name=postponed,proto3" json:"postponed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1657,7 +1657,6 @@ type Settlement struct {
 	Outcome Settlement_Outcome     `protobuf:"varint,2,opt,name=outcome,proto3,enum=anabranch.v1.Settlement_Outcome" json:"outcome,omitempty"`
 	Reason  string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // for RETRY and PARK; 256 bytes are kept, unless the event is resident
 	// For RETRY: time before which the event does not come again, at most 7 days. 0: the group's own pause.
-	// Releases before 0.4.0 ignore it.
 	DelayMs       uint32 `protobuf:"varint,4,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

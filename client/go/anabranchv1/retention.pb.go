@@ -381,7 +381,7 @@ func (x *TruncateRequest) GetSessionToken() []byte {
 type RetentionChanged struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SessionToken  []byte                 `protobuf:"bytes,1,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
-	HasMaxIdle    bool                   `protobuf:"varint,2,opt,name=has_max_idle,json=hasMaxIdle,proto3" json:"has_max_idle,omitempty"` // SetRule has set `max_idle_ms`. Release 0.3.0 ignores that field, and sets the policy without it
+	HasMaxIdle    bool                   `protobuf:"varint,2,opt,name=has_max_idle,json=hasMaxIdle,proto3" json:"has_max_idle,omitempty"` // SetRule has set `max_idle_ms`. Clients of release 0.5.0 fail without this confirmation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

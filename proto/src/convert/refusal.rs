@@ -165,7 +165,7 @@ fn to_wire(refusal: Refusal, words: &str) -> Option<(Code, Reason)> {
             (Code::FailedPrecondition, Reason::WrongRevisions(found))
         }
         Refusal::Fenced { epoch } => {
-            let fault = refusal::ProducerFault { kind: Kind::Fenced.into(), epoch, sequence: 0 };
+            let fault = refusal::ProducerFault { kind: Kind::Fenced.into(), epoch };
             (Code::FailedPrecondition, Reason::Producer(fault))
         }
         Refusal::RightsShort { counter, wanted, held, asked } => {
@@ -259,7 +259,7 @@ pub fn read_refusal(status: &Status, reason: Reason) -> Option<Refusal> {
         }
         Reason::Producer(fault) => match fault.kind() {
             Kind::Fenced => Refusal::Fenced { epoch: fault.epoch },
-            Kind::Unspecified | Kind::Forgotten => return None,
+            Kind::Unspecified => return None,
         },
         Reason::RightsShort(refusal::RightsShort { stream, field, wanted, held, asked }) => {
             let counter = Counter { stream: stream.into(), field: field.into() };
