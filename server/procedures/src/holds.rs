@@ -17,9 +17,11 @@ pub async fn hold(client: &Client, name: &str) -> Result<()> {
     let deadline = Instant::now() + SHOWN_WITHIN;
     while !client.status().await?.timer_holds.iter().any(|held| held == name) {
         if Instant::now() >= deadline {
-            // It would take effect after an upgrade.
+            // The caller gives up, so nobody would end the hold.
             append(client, holds::release(name).into()).await?;
-            anyhow::bail!("the node shows no hold on timers; upgrade it to release 0.5.0 or later");
+            anyhow::bail!(
+                "timers are not held, because the node that tells the status is behind; try again"
+            );
         }
         sleep(SHOWN_WITHIN / 200).await;
     }

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anabranch_client::{Client, ReadError, ResidencyRule};
+use anabranch_client::{Client, ResidencyRule};
 use anabranch_core::event::category;
 use anabranch_core::residency::{Holders, Rule};
 use anabranch_core::{Dot, Stamp};
 use anyhow::{Result, ensure};
 use tokio::time::{Instant, sleep};
-use tonic::Code;
 
 use crate::errors::explain;
 
@@ -27,14 +26,14 @@ pub struct Rules(BTreeMap<String, (Written, Option<Holders>)>);
 impl Rules {
     /// Returns the present rules of a region.
     pub async fn of(client: &Client) -> Result<Self> {
-        Self::from_list(list(client).await?)
+        Self::from_list(client.residency().await.map_err(explain)?)
     }
 
     /// Returns them once all shards of the region have them. Before that, an append could still reach every region.
     pub async fn in_force(client: &Client) -> Result<Self> {
         let deadline = Instant::now() + SHARDS_WITHIN;
         loop {
-            let listed = list(client).await?;
+            let listed = client.residency().await.map_err(explain)?;
             let late = listed.iter().find_map(|rule| {
                 Some((&rule.category, rule.waits_for.iter().find(|one| one.starts_with("shard "))?))
             });
@@ -93,13 +92,5 @@ impl Rules {
     /// Returns true if a new payload of the stream goes to none but these holders.
     pub fn confine(&self, stream: &str, to: &Holders) -> bool {
         self.covering(stream).is_some_and(|(_, now)| now.regions().all(|one| to.contains(&one)))
-    }
-}
-
-/// A node before release 0.3.0 has no rules.
-async fn list(client: &Client) -> Result<Vec<ResidencyRule>> {
-    match client.residency().await {
-        Err(ReadError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
-        listed => listed.map_err(explain),
     }
 }

@@ -32,8 +32,6 @@ const SHOW_EVERY: u64 = 1_000;
 const REST_WITHIN: Duration = Duration::from_secs(5);
 /// Pause before the rest is requested again.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
-const NO_SOURCES: &str = "the file does not say which events were concurrent, because a node of release 0.1 did not \
-                          tell; an import may give other aggregates";
 
 /// Write events to a history file
 ///
@@ -124,7 +122,6 @@ async fn export(
     let mut seen = Seen::default();
     let mut count = 0;
     let mut withheld = BTreeMap::new();
-    let mut has_sources = true;
     let mut has_access = false;
     let mut give_up = Instant::now() + REST_WITHIN;
     loop {
@@ -148,17 +145,11 @@ async fn export(
                 continue;
             }
             pins.add_to(&mut event).await?;
-            let mut entry = Entry::of(event, events.append_part());
-            // A node of release 0.1 ignores the dates.
+            let entry = Entry::of(event, events.append_part());
+            // Only now is the time of an old import known.
             if !args.bounds.includes(entry.unix_ms) {
                 continue;
             }
-            if has_sources && entry.source.is_none() {
-                has_sources = false;
-                eprintln!("warning: from line {} on, {NO_SOURCES}", count + 1);
-            }
-            // An import takes lines without a source last, so a later line with one would overtake them.
-            entry.source.take_if(|_| !has_sources);
             if !taken(writer.write(&entry))? {
                 return Ok(None);
             }

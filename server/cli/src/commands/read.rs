@@ -193,7 +193,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     {
         let start = (!args.backwards).then(|| Cursor::start(args.choice.order));
         let Some(cursor) = events.cursor().or(start) else {
-            bail!("no cursor was saved: a backward read has none at a node before release 0.4.0");
+            bail!("no cursor was saved: the node has not sent one");
         };
         replace(file, &cursor.encode())?;
     }

@@ -284,12 +284,8 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
     let changed = asked.change_region(&message, within).await;
     if message.hold_timers {
         let status = asked.statuses().await.map(whole_status);
-        match status.as_ref().map(repair::held_timers) {
-            Ok(Some(held)) => eprintln!("note: {held}"),
-            Ok(None) if changed.is_ok() => {
-                eprintln!("warning: timers are not held; upgrade the nodes to release 0.5.0")
-            }
-            _ => {}
+        if let Some(held) = status.ok().as_ref().and_then(repair::held_timers) {
+            eprintln!("note: {held}");
         }
     }
     let changed = changed?;

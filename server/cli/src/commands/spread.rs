@@ -27,7 +27,7 @@ impl Wanted {
     pub async fn wait(self, client: &Client, takes_away: bool) -> Exit {
         let Some(wanted) = self.regions.map(usize::from) else {
             if takes_away
-                && let Ok(Some(Spread { holding: 1, regions: 2.. })) =
+                && let Ok(Spread { holding: 1, regions: 2.. }) =
                     await_regions(client, 2, USUAL_WITHIN).await
             {
                 eprintln!(
@@ -37,11 +37,10 @@ impl Wanted {
             return Exit::Done;
         };
         let problem = match await_regions(client, wanted, ASKED_WITHIN).await {
-            Ok(Some(Spread { holding, .. })) if holding >= wanted => return Exit::Done,
-            Ok(Some(Spread { holding, regions })) => {
+            Ok(Spread { holding, .. }) if holding >= wanted => return Exit::Done,
+            Ok(Spread { holding, regions }) => {
                 format!("only {holding} of {regions} regions have it so far")
             }
-            Ok(None) => "this node does not tell which regions have it; upgrade it".to_owned(),
             Err(error) => format!("the regions cannot be counted: {error:#}"),
         };
         eprintln!("error: the change is made, but {}", clean(&problem));

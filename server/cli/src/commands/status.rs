@@ -157,10 +157,9 @@ pub fn of_shard(status: &StatusResponse) -> Option<String> {
     (status.shards > 1).then(|| format!("shard {}", status.shard))
 }
 
-/// Returns the line that says how far back retries are recognised. Nodes of older versions do not tell.
+/// Returns the line that says how far back retries are recognised.
 fn remembered(status: &StatusResponse) -> String {
     let since = match status.remembered_after_unix_ms {
-        _ if status.remembered_bytes_max == 0 => return String::new(),
         0 => "the first append".to_owned(),
         unix_ms => utc(unix_ms),
     };

@@ -35,7 +35,7 @@ pub struct Args {
     connect: Connect,
 }
 
-/// Asks the first node that can be reached, and that knows the call.
+/// Asks the first node that can be reached.
 pub async fn run(command: Command) -> Result<Exit> {
     let finalize = matches!(command, Command::Finalize(_));
     let (Command::Status(Args { json, connect }) | Command::Finalize(Args { json, connect })) =
@@ -61,9 +61,6 @@ pub async fn run(command: Command) -> Result<Exit> {
             Err(status) => status,
         };
         match status.code() {
-            Code::Unimplemented => {
-                failed = anyhow!("the node at {endpoint} is too old (0.2.0 or older)")
-            }
             Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::Unavailable
                 if finalize =>
             {

@@ -5,9 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use anabranch_client::{Client, EventId, Purged, ReadError};
+use anabranch_client::{Client, EventId, Purged};
 use anyhow::Result;
-use tonic::Code;
 
 use super::identity::Ids as LineIds;
 use super::replay::Checked;
@@ -51,16 +50,12 @@ impl Gone {
         }
     }
 
-    /// Adds the ids of deleted events. A node before 0.3.0 does not tell them. Returns the streams with purged events.
+    /// Adds the ids of deleted events. Returns the streams with purged events.
     pub async fn read(&mut self, client: &Client) -> Result<BTreeMap<String, Purged>> {
         let streams = Vec::from_iter(self.0.keys().cloned());
-        let purged = match client
+        let purged = client
             .deleted_ids(&streams, &mut |stream, id, until| self.add(stream, id, until))
-            .await
-        {
-            Err(ReadError::Refused { code: Code::Unimplemented, .. }) => BTreeMap::new(),
-            read => read?,
-        };
+            .await?;
         self.0.retain(|_, ids| !ids.free.is_empty());
         Ok(purged)
     }

@@ -53,8 +53,9 @@ impl RemoteLog {
         let BeginResponse { cluster, region, end, unconfirmed, purged, incarnation, .. } =
             begun.map_err(|status| answered(&at, status))?.into_inner();
         let owner = Owner { cluster, region: region.parse()? };
-        // A node of release 0.2.0 does not tell it, and never purges.
-        let life = Incarnation(incarnation[..].try_into().map_or(0, u128::from_be_bytes));
+        let life =
+            incarnation[..].try_into().with_context(|| format!("{at} has sent no incarnation"))?;
+        let life = Incarnation(u128::from_be_bytes(life));
         Ok(Self { at, shard, unconfirmed, client, owner, life, first: purged + 1, end })
     }
 

@@ -13,7 +13,7 @@ use anabranch_core::atlas::access::STREAM;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::sequencer::Submission;
 use anabranch_proto::convert::required;
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use crate::history::{Entry, dot_text, parse_dot};
 use crate::partitions::append;
@@ -70,12 +70,7 @@ impl fmt::Display for LostChange {
 impl Settings {
     /// Returns the settings of a region, without the hashes of passwords.
     pub(crate) async fn of(client: &Client) -> Result<Self> {
-        let listed = client.list_access_changes().await?;
-        ensure!(
-            listed.settings.is_empty() || !listed.changes.is_empty(),
-            "a node of a release before 0.5.0 does not tell its changes"
-        );
-        Self::read(listed.changes)
+        Self::read(client.list_access_changes().await?.changes)
     }
 
     fn read(changes: Vec<LastChange>) -> Result<Self> {

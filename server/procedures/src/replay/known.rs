@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use anabranch_client::{
-    Appended, Client, Code, Context, Dot, Event, EventId, Expect, From, ReadError, Stamp,
-};
+use anabranch_client::{Appended, Client, Context, Dot, Event, EventId, Expect, From, Stamp};
 use anabranch_core::event::category;
 use anabranch_core::happened::RECOVERED_KEY;
 use anabranch_core::kafka::kind::adds_partition;
@@ -213,11 +211,7 @@ impl Stream {
     /// Reads the ids of the deleted events. Retention may have deleted the copies of an earlier replay.
     async fn read_deleted(&mut self, member: &Client, stream: &str, compacts: bool) -> Result<()> {
         let mut ids = Vec::new();
-        let purged =
-            match member.deleted_ids(&[stream.to_owned()], &mut |_, id, _| ids.push(id)).await {
-                Err(ReadError::Refused { code: Code::Unimplemented, .. }) => return Ok(()),
-                purged => purged?,
-            };
+        let purged = member.deleted_ids(&[stream.to_owned()], &mut |_, id, _| ids.push(id)).await?;
         for id in ids {
             self.identities.entry(id).or_default();
         }
