@@ -10,7 +10,6 @@ mod backups;
 mod certificates;
 mod drain;
 mod error;
-mod inherited;
 mod recover;
 mod restore;
 mod salvage;
@@ -42,7 +41,6 @@ use tonic::service::Routes;
 pub use after_restore::AfterRestore;
 pub use certificates::Certificates;
 pub use error::StartError;
-pub use inherited::{INHERITED_OPEN, looks_inherited};
 pub use recover::{LogEnd, RecoverError, Survivor};
 pub use restore::{Copied, Filled, Restore, RestoreError, Scope};
 pub use salvage::Salvager;
@@ -163,7 +161,7 @@ impl Node {
     }
 
     async fn put_together(
-        mut config: ValidConfig,
+        config: ValidConfig,
         mut environment: Environment,
     ) -> Result<Self, StartError> {
         environment.net = Routed::over(environment.net, &config.routes);
@@ -208,18 +206,10 @@ impl Node {
             Some(to) => Traces::to(to, &environment.net, config.region.as_str(), config.node.0)?,
             None => Traces::default(),
         };
-        let inheritance = inherited::Inheritance::begin(&mut config, &*environment.storage).await?;
         let known = gossip_known.clone();
         let parts = parts(&config, &environment, &identity, &tls, at_rest.as_ref(), known).await?;
         let states = Arc::clone(&parts.states);
         let shards = open_shards(&config, &folder, parts).await?;
-        let is_inherited = match inheritance.settle(&mut config, &shards[&ShardId(0)]).await {
-            Ok(is_inherited) => is_inherited,
-            Err(error) => {
-                close_all(&shards).await;
-                return Err(error.into());
-            }
-        };
         let gateway = Gateway::new(gateway::Parts {
             identity: Arc::clone(&identity),
             shards: shards.clone(),
@@ -340,11 +330,6 @@ impl Node {
         if let Some((at_rest, source)) = at_rest.zip(node.inner.config.disk_key.clone()) {
             tokio::spawn(
                 node.inner.ended.clone().run_until_cancelled_owned(at_rest.follow(source)),
-            );
-        }
-        if is_inherited {
-            tokio::spawn(
-                node.inner.ended.clone().run_until_cancelled_owned(inherited::keep_warning()),
             );
         }
         node.bootstrap();

@@ -48,14 +48,6 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Read`], [`ConfigError::Parse`] with line and key.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        Self::read_noting_access(path).map(|(config, _)| config)
-    }
-
-    /// Reads a file, and also returns true if it names the section `access`.
-    ///
-    /// # Errors
-    /// As [`read`](Self::read).
-    pub fn read_noting_access(path: &Path) -> Result<(Self, bool), ConfigError> {
         let text = crate::text::read(path)
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let mut config = Self::parse(path, &text)?;
@@ -77,8 +69,7 @@ impl Config {
         for file in config.access.issuers.values_mut().flat_map(Issuer::files) {
             *file = locate(folder, file);
         }
-        let is_silent = text.parse::<toml::Table>().is_ok_and(|keys| !keys.contains_key("access"));
-        Ok((config, !is_silent))
+        Ok(config)
     }
 
     /// Reads a text. `path` is only used in error messages.

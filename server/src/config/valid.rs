@@ -43,8 +43,6 @@ pub struct ValidConfig {
     /// Addresses of this node.
     pub(crate) addresses: Node,
     pub(crate) access: Option<AccessSettings>,
-    /// Value of `tls.api` for a data folder of release 0.1. `None` if the folder has no say in access control.
-    pub(crate) inherited_tls_api: Option<bool>,
     pub(crate) join: bool,
     pub(crate) is_guest: bool,
     pub(crate) park_after: Option<Duration>,
@@ -221,15 +219,6 @@ impl Config {
         key_source("disk-key", self.disk_key_file.as_ref(), &self.disk_key_command)
     }
 
-    /// Validates a file that does not name `[access]`. A data folder of release 0.1 then keeps access control off.
-    ///
-    /// # Errors
-    /// As [`validate`](Self::validate).
-    pub fn validate_inheriting_access(self) -> Result<ValidConfig, ConfigError> {
-        let inherited_tls_api = Some(self.tls.api || self.tls.client_certificates);
-        Ok(ValidConfig { inherited_tls_api, ..self.validate()? })
-    }
-
     /// Checks every key, and the keys against each other.
     ///
     /// # Errors
@@ -274,7 +263,6 @@ impl Config {
             later_nodes: later_nodes(&self),
             addresses: addresses(own),
             access: self.access.validate()?,
-            inherited_tls_api: None,
             join: self.join,
             is_guest: self.guest,
             throttle_after: self.throttle_after.map(|span| span.0),

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use anabranch_server::config::ValidConfig;
 use anabranch_server::config::{Config, Overrides};
-use anabranch_server::env::{OffsetClock, RealStorage, forbid_core_dumps, memory_granted};
-use anabranch_server::node::{Environment, INHERITED_OPEN, Node, looks_inherited};
+use anabranch_server::env::{OffsetClock, forbid_core_dumps, memory_granted};
+use anabranch_server::node::{Environment, Node};
 use anabranch_server::telemetry::log_to_stderr;
 use anyhow::{Context, Result};
 use futures_util::FutureExt;
@@ -58,24 +58,19 @@ const OPEN: &str = "access control is off: whoever reaches this node may read, a
 
 /// Runs a node until a signal arrives or the node fails.
 pub async fn run(args: Args) -> Result<Exit> {
-    let (mut config, names_access) = Config::read_noting_access(&args.config)?;
+    let mut config = Config::read(&args.config)?;
     args.overrides.apply(&mut config);
     let is_open = !config.access.enabled;
     let mut effective = config.clone().for_showing();
     let has_secrets = !is_open || config.master_key()?.is_some() || config.disk_key()?.is_some();
     let log_format = config.log_format;
-    let config =
-        if names_access { config.validate()? } else { config.validate_inheriting_access()? };
-    let config = config.with_memory_granted(memory_granted());
+    let config = config.validate()?.with_memory_granted(memory_granted());
     if args.check {
         check::files(&effective, &config).await?;
         let mut warnings = check::data(&effective, &config).await.context(START)?;
         check::archive(&effective, &config).await?;
         if is_open {
             warnings.push(OPEN.to_owned());
-        } else if looks_inherited(&config, &RealStorage) {
-            warnings.push(INHERITED_OPEN.to_owned());
-            effective.access.enabled = false;
         }
         effective.tls.api |= effective.access.enabled || effective.tls.client_certificates;
         warnings.extend(check::machine(&effective, &config));
@@ -92,7 +87,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         for warning in &warnings {
             eprintln!("warning: {}", clean(warning));
         }
-        let fails = args.strict && !(warnings.is_empty() && effective.access.enabled);
+        let fails = args.strict && !warnings.is_empty();
         return Ok(if fails { Exit::Failed } else { Exit::Done });
     }
     log_to_stderr(config.log_level(), log_format);

@@ -471,11 +471,10 @@ fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
          name a new directory. A restored node starts with `anabranch serve`",
         file.display()
     );
-    // A file of an earlier version does not name the section at all.
-    let wants_users = kept.access.enabled && crate::input::read(file)?.contains("[access]");
     ensure!(
-        !wants_users || planned.access.enabled,
-        "{} turns access control on; add --login, or start such a node with `anabranch serve`",
+        !kept.access.enabled || planned.access.enabled,
+        "{} turns access control on; add --login, set access.enabled = false, or start such a node with \
+         `anabranch serve`",
         file.display()
     );
     Ok(Config { access: Access::off(), ..kept })
