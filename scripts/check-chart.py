@@ -32,6 +32,10 @@ GOOD = {
         {"plan": {"config": 'park-after = "1h"'}, "config": 'suspend-after = "2h"\ntls.revoked = "withdrawn.pem"'},
         8,
     ),
+    "keys under their aliases": (
+        {"plan": {"config": 'suspend-after = "1h"'}, "config": 'park-after = "2h"\ntls.withdrawn = "withdrawn.pem"'},
+        8,
+    ),
     "no access control": ({"access": False}, 8),
     "jobs and one outside service": (
         {

@@ -35,11 +35,6 @@ pub enum PerNode {
 impl Advertise {
     pub(super) const DEFAULT: Self = Self { api: None, global: None, kafka: None };
 
-    /// A written file omits an empty section, so that release 0.2.0 reads it.
-    pub(super) fn is_empty(&self) -> bool {
-        *self == Self::DEFAULT
-    }
-
     /// Returns all addresses of these nodes, or none if the section is not valid.
     pub fn all(&self, nodes: &[Member]) -> Vec<String> {
         let Advertised { api, global, kafka } = self.validate(nodes).unwrap_or_default();

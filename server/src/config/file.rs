@@ -29,11 +29,13 @@ pub struct Config {
     /// True if this node joins a region that already exists.
     pub join: bool,
     /// True if this node's region joins an installation that already exists.
-    #[serde(rename(deserialize = "learner"), alias = "guest")]
+    // Users add this key to the files that `dev` has written, and a key must not occur twice.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "learner", alias = "guest")]
     pub guest: bool,
     /// Time after which a silent region is parked without an operator. Without it, none is.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename(deserialize = "suspend-after"), alias = "park-after")]
+    #[serde(rename = "suspend-after", alias = "park-after")]
     pub park_after: Option<Span>,
     /// Limit on the lag of other regions, for which appends are slowed down. Without it, they never are.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,7 +82,6 @@ pub struct Config {
     /// Addresses to listen on, if they differ from this node's own addresses in `nodes`.
     pub listen: Listen,
     /// Addresses that clients are told, if they differ from those in `nodes`.
-    #[serde(skip_serializing_if = "Advertise::is_empty")]
     pub advertise: Advertise,
     /// Certificates.
     pub tls: Tls,
@@ -183,7 +184,7 @@ pub struct Tls {
     pub client_ca: Option<PathBuf>,
     /// Certificates that are refused, and revocation lists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename(deserialize = "revoked"), alias = "withdrawn")]
+    #[serde(rename = "revoked", alias = "withdrawn")]
     pub withdrawn: Option<PathBuf>,
     /// True if clients must use TLS. Otherwise each client chooses.
     pub api: bool,
@@ -230,36 +231,17 @@ pub struct Log {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index_cache_size: Option<Size>,
     /// True if sealed segments are compressed.
-    #[serde(skip_serializing_if = "bool::clone")]
     pub compress: bool,
     /// Space on the disk that is reserved for when the disk is full.
     pub reserve_size: Size,
     /// Pause between two searches for deleted events on the disk.
     pub compact_every: Span,
     /// True if deleted history is removed wholly.
-    #[serde(skip_serializing_if = "bool::clone")]
     pub purge: bool,
     /// Age below which entries are not purged.
-    #[serde(skip_serializing_if = "Log::is_usual_purge_after")]
     pub purge_after: Span,
     /// Time between two passes that read all stored data, to find damage.
-    #[serde(skip_serializing_if = "Log::is_usual_scrub_every")]
     pub scrub_every: Span,
-}
-
-impl Log {
-    const PURGE_AFTER: Span = Span::millis(2 * 86_400_000);
-    const SCRUB_EVERY: Span = Span::millis(7 * 86_400_000);
-
-    /// A written file omits the default, so that release 0.3.0 reads it.
-    fn is_usual_scrub_every(every: &Span) -> bool {
-        *every == Self::SCRUB_EVERY
-    }
-
-    /// A written file omits the default, so that release 0.2.0 reads it.
-    fn is_usual_purge_after(after: &Span) -> bool {
-        *after == Self::PURGE_AFTER
-    }
 }
 
 /// Object store for old segments.
@@ -409,8 +391,8 @@ impl Config {
             reserve_size: Size::mib(8),
             compact_every: Span::millis(600_000),
             purge: true,
-            purge_after: Log::PURGE_AFTER,
-            scrub_every: Log::SCRUB_EVERY,
+            purge_after: Span::millis(2 * 86_400_000),
+            scrub_every: Span::millis(7 * 86_400_000),
         },
         archive: None,
         backup: None,

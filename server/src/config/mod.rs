@@ -11,7 +11,6 @@ mod file;
 mod memory;
 mod origins;
 mod overrides;
-mod renamed;
 #[cfg(test)]
 mod tests;
 mod units;
@@ -28,7 +27,6 @@ pub use file::{
     ReplicationCompression, RequestLimits, Route, Tls,
 };
 pub use overrides::Overrides;
-pub use renamed::{note_new_names, use_released_names};
 pub use units::{InvalidUnit, Size, Span};
 pub use valid::{Listening, ValidConfig};
 
@@ -75,11 +73,8 @@ impl Config {
     /// Reads a text. `path` is only used in error messages.
     ///
     /// # Errors
-    /// [`ConfigError::Parse`] with line and key; [`ConfigError::Invalid`] if a key is set under both of its names.
+    /// [`ConfigError::Parse`] with line and key.
     pub fn parse(path: &Path, text: &str) -> Result<Self, ConfigError> {
-        if let Ok(mut keys) = text.parse() {
-            use_released_names(&mut keys)?;
-        }
         toml::from_str(text).map_err(|error| ConfigError::parse(path.to_owned(), text, &error))
     }
 }

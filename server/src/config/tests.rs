@@ -66,6 +66,28 @@ fn a_good_file_says_who_the_node_is_and_whom_it_talks_to() {
 }
 
 #[test]
+fn a_key_is_read_under_its_alias_and_written_under_its_name() {
+    let file = |top: &str, tls: &str| {
+        format!("{top}\n{}", GOOD.replace("[tls]", &format!("[tls]\n{tls}")))
+    };
+    let read = |top, tls| Config::parse(Path::new("node.toml"), &file(top, tls)).unwrap();
+    let config = read("guest = true\npark-after = '1h'", "withdrawn = 'a.pem'");
+    assert_eq!(config, read("learner = true\nsuspend-after = '1h'", "revoked = 'a.pem'"));
+    let written = config.to_toml();
+    for line in ["learner = true", "suspend-after = \"1h\"", "revoked = \"a.pem\""] {
+        assert!(written.contains(line), "{written}");
+    }
+    for (top, tls, name) in [
+        ("guest = true\nlearner = true", "", "learner"),
+        ("park-after = '1h'\nsuspend-after = '1h'", "", "suspend-after"),
+        ("", "withdrawn = 'a.pem'\nrevoked = 'a.pem'", "revoked"),
+    ] {
+        let said = refused(&file(top, tls));
+        assert!(said.contains(&format!("duplicate field `{name}`")), "{said}");
+    }
+}
+
+#[test]
 fn the_defaults_are_valid_and_print_as_a_file_that_reads_back_the_same() {
     let config = good();
     let text = config.to_toml();

@@ -6,16 +6,14 @@
 {{- end -}}
 {{- if hasKey ($given.access | default dict) "enabled" }}{{ fail "config cannot set access.enabled: use the value access" }}{{ end -}}
 
-{{- $tls := dict "ca" "/certs/ca.crt" "cert" "/certs/tls.crt" "key" "/certs/tls.key" "api" .Values.tls.api "withdrawn" "withdrawn.pem" -}}
-{{- /* The chart writes the names that release 0.3 reads. A node refuses a key that is set under both names. */ -}}
-{{- if hasKey ($given.tls | default dict) "revoked" }}{{ $_ := unset $tls "withdrawn" }}{{ end -}}
+{{- $tls := dict "ca" "/certs/ca.crt" "cert" "/certs/tls.crt" "key" "/certs/tls.key" "api" .Values.tls.api "revoked" "withdrawn.pem" -}}
 {{- if .Values.tls.clientCa }}{{ $_ := set $tls "client-ca" "client-ca.pem" }}{{ end -}}
 {{- $config := mustMergeOverwrite (dict
   "cluster" .Values.cluster
   "region" (include "anabranch.region" .)
   "data-dir" "/data"
   "join" .Values.join
-  "guest" .Values.guest
+  "learner" .Values.guest
   "listen" (include "anabranch.listen" . | fromJson)
   "access" (dict "enabled" .Values.access)
   "tls" $tls
@@ -54,7 +52,15 @@
 {{- define "anabranch.given" -}}
 {{- $plan := fromToml ((.Values.plan).config | default "") -}}
 {{- $own := fromToml (.Values.config | default "") -}}
-{{- if hasKey $own "suspend-after" }}{{ $_ := unset $plan "park-after" }}{{ end -}}
+{{- /* A node refuses a key that is set under its name and its alias, so aliases are replaced before the merge. */ -}}
+{{- range $keys := list $plan $own -}}
+  {{- range $alias, $name := dict "park-after" "suspend-after" "withdrawn" "revoked" -}}
+    {{- $table := ternary ($keys.tls | default dict) $keys (eq $name "revoked") -}}
+    {{- if and (hasKey $table $alias) (not (hasKey $table $name)) -}}
+      {{- $_ := set $table $name (get $table $alias) }}{{ $_ := unset $table $alias -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
 {{- $given := mustMergeOverwrite $plan $own -}}
 {{- with $given.Error }}{{ fail (printf "config is not TOML: %s" .) }}{{ end -}}
 {{- toToml $given -}}

@@ -76,7 +76,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         warnings.extend(check::machine(&effective, &config));
         warnings.extend(check::surroundings(&effective, &config).await);
         config.show_sizes(&mut effective);
-        let text = anabranch_server::config::note_new_names(&effective.to_toml());
+        let text = effective.to_toml();
         // A reader that has seen enough, such as `head`, must not hide the warnings or the result.
         if let Err(error) = std::io::stdout().write_all(text.as_bytes())
             && error.kind() != ErrorKind::BrokenPipe

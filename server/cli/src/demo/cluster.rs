@@ -460,8 +460,7 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
 /// an earlier start stays as it is, with the changes that its user has made.
 fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
     if !file.exists() {
-        // A user who sets `learner` would otherwise have that key under both of its names.
-        std::fs::write(file, planned.to_toml().replacen("\nguest = false\n", "\n", 1))
+        std::fs::write(file, planned.to_toml())
             .with_context(|| format!("write {}", file.display()))?;
     }
     let kept = Config::read(file)?;

@@ -18,8 +18,10 @@ fn three_nodes() -> (TempDir, [Region; 3]) {
     let dir = tempdir().unwrap();
     let mut nodes: [Region; 3] = Region::nodes(dir.path());
     for node in &nodes {
-        let small = "segment-size = \"64KiB\"\ncompress = false";
-        edit_config(node, |config| config.replace("segment-size = \"64MiB\"", small));
+        edit_config(node, |config| {
+            let small = config.replace("segment-size = \"64MiB\"", "segment-size = \"64KiB\"");
+            small.replace("compress = true", "compress = false")
+        });
     }
     start_all(&mut nodes);
     (dir, nodes)
@@ -85,9 +87,7 @@ async fn all_three_nodes_repair_damage_in_different_places_while_they_serve() {
     await_everywhere(&nodes, "gamma");
     for node in &mut nodes {
         node.stop();
-        edit_config(node, |config| {
-            config.replace("compress =", "scrub-every = \"1s\"\ncompress =")
-        });
+        edit_config(node, |config| config.replace("scrub-every = \"7d\"", "scrub-every = \"1s\""));
     }
     start_all(&mut nodes);
     // This one is in the active segment.

@@ -53,14 +53,14 @@ fn each_node_gets_its_addresses_its_variables_and_only_its_own_keys() {
 }
 
 #[test]
-fn a_plan_with_the_new_keys_gives_files_that_the_last_release_reads() {
+fn a_plan_may_mix_the_names_of_keys_with_their_aliases() {
     let dir = tempdir().unwrap();
     let plan = "cluster = 'shop'\npark-after = '1h'\n[regions]\neu.hosts = ['eu-1']\n\
-                us = { hosts = ['us-1'], learner = true, suspend-after = '2h', tls.revoked = 'own.pem' }";
+                us = { hosts = ['us-1'], guest = true, suspend-after = '2h', tls.withdrawn = 'own.pem' }";
     fs::write(dir.path().join("plan.toml"), plan).unwrap();
     ends(dir.path(), "init plan.toml", 0);
     let file = fs::read_to_string(dir.path().join("site/us-1/node.toml")).unwrap();
-    for line in ["guest = true", "park-after = \"2h\"", "withdrawn = \"own.pem\""] {
+    for line in ["learner = true", "suspend-after = \"2h\"", "revoked = \"own.pem\""] {
         assert!(file.contains(line), "{file}");
     }
 }

@@ -65,7 +65,7 @@ fn values(region: &Region, withdrawn: &str) -> Value {
     let mut settings = region.settings.clone();
     settings.extend(key_files(&region.settings, "/certs/"));
     // The chart has values of its own for these keys.
-    settings.retain(|key, _| !["cluster", "join", "guest"].contains(&key));
+    settings.retain(|key, _| !["cluster", "join", "learner"].contains(&key));
     if let Some(access) = settings.get_mut("access").and_then(toml::Value::as_table_mut) {
         access.remove("enabled");
     }

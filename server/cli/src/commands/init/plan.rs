@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use anabranch_core::RegionName;
 use anabranch_gossip::dev_ca::is_host;
-use anabranch_server::config::{Config, Member, Peer, use_released_names};
+use anabranch_server::config::{Config, Member, Peer};
 use anyhow::{Context, Result, bail, ensure};
 use serde::de::DeserializeOwned;
 use toml::{Table, Value, toml};
@@ -43,12 +43,12 @@ pub fn parse(text: &str) -> Result<Vec<Region>> {
     })?;
     let tables: BTreeMap<String, Table> = take(&mut common, "regions")?;
     ensure!(!tables.is_empty(), "there is no region; add [regions.NAME] with hosts = [\"HOST\"]");
-    use_released_names(&mut common)?;
+    resolve_aliases(&mut common);
     let mut regions = Vec::new();
     let mut peers = Vec::new();
     let mut taken = BTreeSet::new();
     for (name, mut own) in tables {
-        use_released_names(&mut own).with_context(|| format!("region {name}"))?;
+        resolve_aliases(&mut own);
         let region = Region::new(&name, merged(common.clone(), own));
         let region = region.with_context(|| format!("region {name}"))?;
         for Node { host, .. } in &region.nodes {
@@ -127,7 +127,7 @@ impl Node {
             data-dir = "/var/lib/anabranch"
             access = { enabled = true }
             listen = { api = api, raft = raft, gossip = gossip, console = "127.0.0.1:7104" }
-            tls = { ca = "ca.crt", cert = "tls.crt", key = "tls.key", withdrawn = "withdrawn.pem" }
+            tls = { ca = "ca.crt", cert = "tls.crt", key = "tls.key", revoked = "withdrawn.pem" }
         };
         let keys = key_files(&settings, "");
         let file = merged(merged(defaults, keys), settings);
@@ -199,6 +199,22 @@ fn typed<T: DeserializeOwned>(value: Value) -> Result<T> {
 
 fn take<T: DeserializeOwned + Default>(table: &mut Table, key: &'static str) -> Result<T> {
     table.remove(key).map_or_else(|| Ok(T::default()), |value| typed(value).context(key))
+}
+
+/// Replaces the aliases of keys, so that tables can be merged. A key under both names stays, and is refused later.
+fn resolve_aliases(keys: &mut Table) {
+    let resolve = |table: &mut Table, alias: &str, name: &str| {
+        if !table.contains_key(name)
+            && let Some(value) = table.remove(alias)
+        {
+            table.insert(name.to_owned(), value);
+        }
+    };
+    resolve(keys, "guest", "learner");
+    resolve(keys, "park-after", "suspend-after");
+    if let Some(Value::Table(tls)) = keys.get_mut("tls") {
+        resolve(tls, "withdrawn", "revoked");
+    }
 }
 
 /// Merges tables at all depths. Values of `over` win.
