@@ -45,19 +45,13 @@ impl Size {
     }
 }
 
-/// Reads a duration as it is printed. This form has no limit but that of 64 bits.
-fn printed_millis(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let (_, factor) = SPANS.iter().find(|(name, _)| *name == unit.trim_start())?;
-    number.parse::<u64>().ok()?.checked_mul(*factor)
-}
-
-/// Reads a duration as people type it.
-fn typed_millis(text: &str) -> Option<u64> {
+/// Reads a duration of whole milliseconds.
+fn parse_millis(text: &str) -> Option<u64> {
     // Some tools take `M` for months, others for minutes.
     let is_ambiguous = text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M");
     // humantime panics if a sum is exactly 2^64 seconds. Twelve digits cannot make that sum.
-    if is_ambiguous || text.bytes().filter(u8::is_ascii_digit).count() > 12 {
+    let is_sum = text.trim_start_matches(|c: char| c.is_ascii_digit()).contains(char::is_numeric);
+    if is_ambiguous || (is_sum && text.bytes().filter(u8::is_ascii_digit).count() > 12) {
         return None;
     }
     let span = humantime::parse_duration(&text.to_lowercase()).ok()?;
@@ -79,7 +73,7 @@ impl FromStr for Span {
             what: "duration",
             example: "500ms, 2seconds, 5minutes, 12hours, 30days or 6months",
         };
-        printed_millis(text).or_else(|| typed_millis(text)).map(Self::millis).ok_or(invalid)
+        parse_millis(text).map(Self::millis).ok_or(invalid)
     }
 }
 
@@ -129,7 +123,7 @@ mod tests {
 
     #[test]
     fn what_is_written_reads_back_the_same() {
-        for text in ["0ms", "500ms", "2s", "5m", "1h", "1500ms"] {
+        for text in ["0ms", "500ms", "2s", "5m", "1h", "1500ms", "3155760000001ms"] {
             assert_eq!(text.parse::<Span>().unwrap().to_string(), text);
         }
         for text in ["0B", "512B", "16KiB", "64MiB", "3GiB", "1025B"] {
@@ -149,7 +143,6 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Span>().unwrap().to_string(), same);
         }
-        assert_eq!(format!("{}ms", u64::MAX).parse(), Ok(Span::millis(u64::MAX)));
         for (text, bytes) in [
             ("64MB", 64_000_000),
             ("64Mi", 64 << 20),
@@ -171,6 +164,7 @@ mod tests {
             "6M",
             "1,5h",
             "18446744073709551615s 1000ms",
+            "18446744073709551615s",
             "99999999999999999999s",
         ] {
             assert!(text.parse::<Span>().is_err(), "{text:?}");
