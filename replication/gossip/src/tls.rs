@@ -322,11 +322,16 @@ fn unbelieved(error: rustls::Error) -> TlsError {
 }
 
 pub(crate) fn read(file: &Path) -> Result<String, TlsError> {
-    anabranch_text::read(file).map_err(|source| TlsError::File {
-        action: "read",
-        file: file.to_owned(),
-        source,
-    })
+    let failed = |source| TlsError::File { action: "read", file: file.to_owned(), source };
+    let bytes = std::fs::read(file).map_err(failed)?;
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    if is_malformed {
+        let problem =
+            "is neither UTF-8 nor UTF-16 with a byte order mark; save the file as PEM in UTF-8";
+        return Err(failed(std::io::Error::new(std::io::ErrorKind::InvalidData, problem)));
+    }
+    // Joined files have marks in the middle. The PEM parser would silently pass over the certificate after one.
+    Ok(text.replace('\u{feff}', ""))
 }
 
 #[cfg(test)]

@@ -4,10 +4,9 @@ pub mod admission;
 pub mod env;
 pub mod hex;
 pub mod keys;
+pub mod text;
 pub mod traces;
 pub mod utc;
-
-pub use anabranch_text as text;
 
 /// Makes an `async fn` return a boxed future. Without it, each crate that awaits the function compiles it again,
 /// with everything that it awaits, and at that crate's level of optimisation (ADR 0038).

@@ -21,6 +21,8 @@ pub(crate) const TIME_MAX: Duration = Duration::from_secs(10);
 pub enum FetchError {
     #[error("read {}: {kind}", path.display())]
     File { path: PathBuf, kind: std::io::ErrorKind },
+    #[error("{} is neither UTF-8 nor UTF-16 with a byte order mark; save the file as UTF-8", .0.display())]
+    NotUnicode(PathBuf),
     #[error("{} holds no certificate in PEM form", .0.display())]
     NoAuthority(PathBuf),
     #[error("the request failed: {cause}")]
@@ -151,5 +153,10 @@ async fn read(path: &Path) -> Result<Vec<u8>, FetchError> {
     if document.len() > BYTES_MAX {
         return Err(FetchError::TooLong);
     }
-    Ok(anabranch_text::decode(&document).map_err(failed)?.into_bytes())
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&document);
+    if is_malformed {
+        return Err(FetchError::NotUnicode(path.into()));
+    }
+    // Joined files have marks in the middle. The PEM parser would silently pass over the certificate after one.
+    Ok(text.replace('\u{feff}', "").into_bytes())
 }

@@ -220,8 +220,7 @@ impl Form {
         // A tab may be the first separator of a header, so the white space of this line is kept.
         let blank = from.until(|byte| !byte.is_ascii_whitespace())?;
         Ok(match from.peek()? {
-            // A line may begin with a byte order mark.
-            None | Some(b'{' | b'[' | 0xef) => Self::Json(Objects::default()),
+            None | Some(b'{' | b'[') => Self::Json(Objects::default()),
             Some(_) => {
                 let indent = blank.rsplit(['\n', '\r']).next().unwrap_or_default();
                 Self::Csv(Box::new(Rows::begin(from, indent)?))
@@ -242,6 +241,12 @@ impl Iterator for HistoryFile {
             return None;
         }
         let next = self.read().map_err(|problem| match problem {
+            Problem::Read(error) if error.kind() == io::ErrorKind::InvalidData => {
+                let problem = format!(
+                    "{error}. A history file is JSON or CSV, plain or compressed with gzip or zstd"
+                );
+                HistoryError::Line { path: self.path.clone(), line: self.scanner.line, problem }
+            }
             Problem::Read(source) => {
                 HistoryError::Read { path: self.path.clone(), line: self.scanner.line, source }
             }

@@ -1,24 +1,27 @@
 //! Files that users name, and the standard input, which is named `-`.
-//!
-//! Compression and encoding are recognised by the first bytes, not by the name.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anabranch_server::text::{self, Reader};
+use anabranch_server::text;
 use anyhow::{Context, Result};
 
-/// Returns the whole text of a small file.
+/// Source of bytes.
+pub type Reader = Box<dyn BufRead + Send>;
+
+/// Returns the whole text of a small file, with `\n` at the ends of its lines.
 pub fn read(path: &Path) -> Result<String> {
     let read = || {
         let mut bytes = Vec::new();
-        unpack(open(path)?)?.read_to_end(&mut bytes)?;
+        open(path)?.read_to_end(&mut bytes)?;
         text::decode(&bytes)
     };
-    read().with_context(|| format!("read {}", name(path).display()))
+    let text = read().with_context(|| format!("read {}", name(path).display()))?;
+    // Joined files have marks in the middle. The PEM parser would silently pass over the certificate after one.
+    Ok(text.replace("\r\n", "\n").replace("\n\u{feff}", "\n"))
 }
 
 fn is_stdin(path: &Path) -> bool {
@@ -29,32 +32,12 @@ fn name(path: &Path) -> &Path {
     if is_stdin(path) { Path::new("standard input") } else { path }
 }
 
-fn open(path: &Path) -> io::Result<Reader<'static>> {
+fn open(path: &Path) -> io::Result<Reader> {
     Ok(if is_stdin(path) { buffered(io::stdin()) } else { buffered(File::open(path)?) })
 }
 
-fn buffered(from: impl Read + Send + 'static) -> Reader<'static> {
+fn buffered(from: impl Read + Send + 'static) -> Reader {
     Box::new(BufReader::new(from))
-}
-
-fn unpack(from: Reader<'static>) -> io::Result<Reader<'static>> {
-    let (start, from) = text::peek(from, 4)?;
-    let problem = match &start[..] {
-        [0x1f, 0x8b, ..] => return Ok(buffered(flate2::bufread::MultiGzDecoder::new(from))),
-        // pzstd begins with a frame that is skipped.
-        [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
-            return Ok(buffered(zstd::Decoder::with_buffer(from)?));
-        }
-        b"PAR1" => "it is a Parquet file, which cannot be imported; export to .ndjson.zst for that",
-        b"PK\x03\x04" | b"\xd0\xcf\x11\xe0" => {
-            "it is a ZIP archive or a workbook; unpack it, or save the sheet as CSV"
-        }
-        [b'B', b'Z', b'h', b'1'..=b'9'] | b"\xfd7zX" => {
-            "it is compressed with bzip2 or xz; unpack it, or use gzip or zstd"
-        }
-        _ => return Ok(from),
-    };
-    Err(io::Error::new(io::ErrorKind::InvalidData, problem))
 }
 
 /// File of any size that can be read several times, also at once.
@@ -89,13 +72,22 @@ impl Input {
     }
 
     /// Returns the bytes as they are on disk.
-    pub fn bytes(&self) -> Reader<'static> {
+    pub fn bytes(&self) -> Reader {
         buffered(Place { file: self.file.clone(), at: 0 })
     }
 
-    /// Returns the text. The caller must check that it is valid UTF-8.
-    pub fn text(&self) -> io::Result<Reader<'static>> {
-        text::to_utf8(unpack(self.bytes())?)
+    /// Returns the text in UTF-8. Compression is recognised by the first bytes, because a pipe has no name.
+    pub fn text(&self) -> io::Result<Reader> {
+        let mut bytes = self.bytes();
+        let unpacked = match bytes.fill_buf()? {
+            [0x1f, 0x8b, ..] => buffered(flate2::bufread::MultiGzDecoder::new(bytes)),
+            // pzstd begins with a frame that is skipped.
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+                buffered(zstd::Decoder::with_buffer(bytes)?)
+            }
+            _ => bytes,
+        };
+        Ok(Box::new(text::reader(unpacked)))
     }
 }
 

@@ -46,7 +46,8 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Read`], [`ConfigError::Parse`] with line and key.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let text = crate::text::read(path)
+        let text = std::fs::read(path)
+            .and_then(|bytes| crate::text::decode(&bytes))
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let mut config = Self::parse(path, &text)?;
         let folder = path.parent().unwrap_or(Path::new(""));

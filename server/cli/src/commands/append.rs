@@ -192,11 +192,11 @@ fn payload(data: &str, content_type: &str) -> Result<Vec<u8>> {
         }
         text => bytes.extend_from_slice(text.as_bytes()),
     }
-    let check = |bytes: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(bytes);
-    // Valid JSON is stored byte for byte.
-    if content_type == JSON && (check(&bytes).is_err() || str::from_utf8(&bytes).is_err()) {
+    // JSON in UTF-8 is stored byte for byte.
+    if content_type == JSON {
         bytes = anabranch_server::text::decode(&bytes).context("read --data")?.into_bytes();
-        check(&bytes).context("--data is not valid JSON; name another type with --content-type")?;
+        serde_json::from_slice::<serde::de::IgnoredAny>(&bytes)
+            .context("--data is not valid JSON; name another type with --content-type")?;
     }
     Ok(bytes)
 }

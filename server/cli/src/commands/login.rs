@@ -1,6 +1,6 @@
 //! Passwords and tokens. Neither is taken from a flag, because other users of a machine can see flags.
 
-use std::io::{BufRead, BufReader, IsTerminal, stdin};
+use std::io::{BufRead, IsTerminal, stdin};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
@@ -53,16 +53,15 @@ impl LoginOptions {
 /// Asks for a new password twice, or reads one line if the input is not a terminal.
 pub fn new_password(user: &str) -> Result<String> {
     if !stdin().is_terminal() {
-        let mut line = Vec::new();
-        text::to_utf8(Box::new(BufReader::new(stdin())))?.read_until(b'\n', &mut line)?;
-        let line = text::decode(&line).context("read the password")?;
-        let password = line.lines().next().context("the standard input has no password")?;
+        let line = text::reader(stdin().lock()).lines().next();
+        let password =
+            line.context("the standard input has no password")?.context("read the password")?;
         if password != password.trim() {
             eprintln!(
                 "note: the password begins or ends with white space, which must be typed too"
             );
         }
-        return Ok(password.to_owned());
+        return Ok(password);
     }
     let password = ask(&format!("new password of {user}"))?;
     anyhow::ensure!(password == ask("the same again")?, "the two passwords differ");

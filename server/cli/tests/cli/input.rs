@@ -59,7 +59,7 @@ fn the_same_events_add_nothing_however_they_are_saved_and_stay_deleted() {
         let row = format!(r#"{cells};{stream};T;"{{""b"": 1, ""a"": ""é🙂}}""}}";{{"v":"2"}}"#);
         let table = format!("Orders\n\nRegion;Time;Stream;Type;Data;Metadata\n{row}\n;;;\n{row}");
         let forms = [
-            format!("\u{feff}\r\n{one}\r\n\r\n\u{feff}{one}").into_bytes(),
+            format!("\u{feff}\r\n{one}\r\n\r\n{one}").into_bytes(),
             [gzip(one.as_bytes()), gzip(one.as_bytes())].concat(),
             gzip(&utf16(&lines)),
             format!("[{indented},\n{one}]").into(),
@@ -156,7 +156,9 @@ fn a_bad_line_is_named_and_nothing_is_written() {
     let one = r#"{"stream":"a-1","type":"T","data":1}"#;
     for (file, words) in [
         ([good.as_bytes(), b"a-\xe9,T,1"].concat(), "line 3: is neither UTF-8"),
-        ([utf16(&good), vec![0, 0xd8]].concat(), "line 3: the text is in UTF-16, but"),
+        ([utf16(&good), vec![0, 0xd8]].concat(), "line 3: is neither UTF-8"),
+        (format!("{one}\n\u{feff}{one}").into(), "but found `\\u{feff}"),
+        (b"PAR1\x15\x04\x15\xe0\x01".into(), "A history file is JSON or CSV"),
         (format!("a-1,T,1\n{good}").into(), "line 1: is a row above the header"),
         (format!("[{one},").into(), "ends before the `]`"),
         (format!("[{one},{{\"stream\":1}}]").into(), "line 1: event 2: stream:"),

@@ -30,8 +30,8 @@ impl Objects {
 
     /// Goes to the next object. Returns false at the end of the file.
     fn find(&mut self, from: &mut Scanner) -> Result<bool, Problem> {
-        // Joined files have byte order marks between their events, and `copy` of Windows ends a file with Ctrl-Z.
-        let is_gap = |byte: u8| byte.is_ascii_whitespace() || b",\xef\xbb\xbf\x1a".contains(&byte);
+        // `copy` of Windows ends a file with Ctrl-Z.
+        let is_gap = |byte: u8| byte.is_ascii_whitespace() || b",\x1a".contains(&byte);
         loop {
             match (from.skip(is_gap)?, self.is_in_array) {
                 (Some(b'{'), _) => return Ok(true),
@@ -46,6 +46,8 @@ impl Objects {
                 }
                 (Some(_), _) => {
                     let found = from.until(is_line_end)?;
+                    // The escapes show invisible characters, such as the mark of a joined file.
+                    let found = found.escape_debug().to_string();
                     return Err(format!(
                         "expected an event, which is a JSON object, but found `{found:.40}`"
                     )

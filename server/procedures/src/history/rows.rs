@@ -125,7 +125,7 @@ fn check_header(header: &[String]) -> Result<(), String> {
 }
 
 fn name(cell: &str) -> String {
-    cell.trim_matches(|c: char| c.is_whitespace() || ['\u{feff}', '"'].contains(&c)).to_lowercase()
+    cell.trim_matches(|c: char| c.is_whitespace() || c == '"').to_lowercase()
 }
 
 fn filled(cells: &[String]) -> usize {

@@ -2,7 +2,9 @@
 
 use std::io::{self, BufRead};
 
-use anabranch_server::text::{NOT_UNICODE, Reader};
+use anabranch_server::text::NOT_UNICODE;
+
+use crate::input::Reader;
 
 /// Longest text of an event that is accepted, in bytes. Every allowed event fits.
 const RECORD_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -27,7 +29,7 @@ impl From<String> for Problem {
 
 /// Reader that counts lines, from 1.
 pub struct Scanner {
-    pub reader: Reader<'static>,
+    pub reader: Reader,
     /// Line of the next byte.
     pub line: u64,
     /// Line in which the current event begins.

@@ -6,7 +6,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 const BEGIN: &[u8] = b"-----BEGIN ";
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const CUT: &str = "is cut short or damaged";
 
 /// A certificate or a list, unless it is damaged.
@@ -19,11 +18,9 @@ pub(super) struct Part {
 /// Returns the parts of a file. Plain text between them is a comment.
 pub(super) fn split(file: &[u8]) -> Vec<Part> {
     // A file with DER is not text, and stays as it is.
-    let text = anabranch_text::decode(file);
-    let file = text.as_ref().map_or(file, String::as_bytes);
-    let file = file.strip_prefix(BYTE_ORDER_MARK).unwrap_or(file);
+    let (text, _, is_binary) = encoding_rs::UTF_8.decode(file);
     let mut parts = Vec::new();
-    let mut rest = file;
+    let mut rest = if is_binary { file } else { text.as_bytes() };
     while !rest.is_empty() {
         if let Some(length) = der_length(rest) {
             let end = length.min(find(rest, BEGIN).unwrap_or(rest.len()));
