@@ -450,9 +450,25 @@ mod tests {
     }
 
     #[test]
+    fn the_numbers_that_ids_depend_on_count_lines_or_else_events() {
+        let indented = LINE.replace(',', ",\r\n  ");
+        for (text, numbers) in [
+            (format!("\r\n{LINE}\r\n\r\n{LINE}\r\n{LINE}"), [2, 4, 5]),
+            (format!("{LINE}{LINE}\n\n\n{LINE}"), [1, 2, 4]),
+            (format!("\n{LINE}\n\n{indented}\n\n{LINE}"), [2, 3, 4]),
+            (format!("[\n{LINE},\n\n{indented},{LINE}]"), [1, 2, 3]),
+        ] {
+            let (_dir, path) = written("history", text.as_bytes());
+            let found = Vec::from_iter(read(&path).into_iter().map(|entry| entry.unwrap().line));
+            assert_eq!(found, numbers, "{text}");
+        }
+    }
+
+    #[test]
     fn a_bad_line_is_named_and_ends_the_reading() {
         for (bad, says) in [
-            ("{", "EOF while parsing an object"),
+            ("{", "key must be a string (line 3, column 1)"),
+            (&format!(r#"{{"data":"{}"}}"#, "a".repeat(8 << 20)), "longer than 8388608 bytes"),
             (r#"{"stream":"s","type":"t","data":1,"holders":[]}"#, "holders: at least one region"),
             (r#"{"region":"eu"}"#, "missing field `stream`"),
             (r#"{"region":"eu","time":1,"stream":"s","type":"t"}"#, "missing field `data`"),

@@ -1,9 +1,13 @@
 //! Events as JSON objects: one in each line, indented, or in an array. Only one is in memory at a time.
 
-use std::io::BufRead;
+use std::io::{BufRead, Read};
+
+use serde::Deserialize;
+use serde_json::Deserializer;
+use serde_json::value::RawValue;
 
 use super::fields::Fields;
-use super::scanner::{Problem, Scanner, is_line_end};
+use super::scanner::{Problem, RECORD_BYTES_MAX, Scanner, check_length, is_line_end};
 use super::{Entry, plain};
 
 /// Reader of objects.
@@ -19,9 +23,16 @@ impl Objects {
         if !self.find(from)? {
             return Ok(None);
         }
-        let mut end = End::default();
-        let text = from.until(|byte| end.is_before(byte))?;
-        let text = text.trim_ascii_end();
+        // serde_json reads nothing beyond the closing brace.
+        let mut bounded = from.reader.by_ref().take(RECORD_BYTES_MAX as u64 + 1);
+        let object = Box::<RawValue>::deserialize(&mut Deserializer::from_reader(&mut bounded));
+        check_length(RECORD_BYTES_MAX + 1 - bounded.limit() as usize)?;
+        let object = match object {
+            Err(error) if error.is_io() => return Err(Problem::Read(error.into())),
+            object => object.map_err(|error| plain(&error, from.start))?,
+        };
+        let text = object.get();
+        from.line += text.matches('\n').count() as u64;
         let fields: Fields<'_> =
             serde_json::from_str(text).map_err(|error| plain(&error, from.start))?;
         self.is_free_form |= from.line > from.start;
@@ -55,42 +66,5 @@ impl Objects {
                 }
             }
         }
-    }
-}
-
-/// Search for the end of an object. serde_json checks its syntax afterwards.
-#[derive(Default)]
-struct End {
-    depth: u32,
-    is_in_text: bool,
-    is_escaped: bool,
-    is_closed: bool,
-    /// Last byte that is not white space.
-    last: u8,
-}
-
-impl End {
-    #[inline(always)]
-    fn is_before(&mut self, byte: u8) -> bool {
-        if self.is_in_text {
-            self.is_in_text = self.is_escaped || byte != b'"';
-            self.is_escaped = !self.is_escaped && byte == b'\\';
-            return byte == b'\n';
-        }
-        match byte {
-            _ if self.is_closed => return true,
-            ..=b' ' => return false,
-            b'"' => self.is_in_text = true,
-            // This is the next event, so the current one was cut short.
-            b'{' if self.depth > 0 && !b":,[".contains(&self.last) => return true,
-            b'{' => self.depth += 1,
-            b'}' => {
-                self.depth -= 1;
-                self.is_closed = self.depth == 0;
-            }
-            _ => {}
-        }
-        self.last = byte;
-        false
     }
 }

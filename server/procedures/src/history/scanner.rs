@@ -7,7 +7,7 @@ use anabranch_server::text::NOT_UNICODE;
 use crate::input::Reader;
 
 /// Longest text of an event that is accepted, in bytes. Every allowed event fits.
-const RECORD_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub const RECORD_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Reason why the next event cannot be read.
 pub enum Problem {
