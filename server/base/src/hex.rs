@@ -4,17 +4,12 @@ use bytes::Bytes;
 
 /// Writes two digits per byte.
 pub fn to_hex(bytes: &[u8]) -> String {
-    let digit = |value: u8| char::from(b"0123456789abcdef"[usize::from(value)]);
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
+    hex::encode(bytes)
 }
 
 /// Reads the output of [`to_hex`]. Returns `None` for any other text.
 pub fn from_hex(text: &str) -> Option<Bytes> {
-    if !text.bytes().all(|digit| digit.is_ascii_hexdigit()) || !text.len().is_multiple_of(2) {
-        return None;
-    }
-    let pairs = (0..text.len()).step_by(2);
-    pairs.map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok()).collect()
+    hex::decode(text).ok().map(Bytes::from)
 }
 
 #[cfg(test)]

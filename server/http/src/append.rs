@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_base::hex::from_hex;
 use anabranch_core::Limits;
 use anabranch_core::limits::EVENT_TAGS;
 use anabranch_core::query::tag_key;
@@ -11,6 +10,8 @@ use anabranch_proto::v1::append_request::Done;
 use anabranch_proto::v1::expectation::{Any, Exists, Expected, NoStream};
 use anabranch_proto::{Message, v1};
 use bytes::Bytes;
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use crate::body::{self, Field, Object};
 use crate::call::Call;
@@ -134,9 +135,8 @@ fn pairs(field: Field<'_>) -> Result<BTreeMap<String, String>, Failure> {
 
 fn uuid(field: Field<'_>) -> Result<Bytes, Failure> {
     let text: String = serde_json::from_str(field.json).unwrap_or_default();
-    let has_shape = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
-    from_hex(&text.replace('-', ""))
-        .filter(|_| has_shape)
+    let id = Uuid::try_parse(&text).ok().filter(|_| text.len() == Hyphenated::LENGTH);
+    id.map(|id| Bytes::copy_from_slice(id.as_bytes()))
         .ok_or_else(|| field.wrong("must be a UUID with its hyphens"))
 }
 

@@ -17,15 +17,11 @@ pub(crate) struct Query {
 
 impl Query {
     pub fn parse(query: &str) -> Result<Self, Failure> {
-        let decode = |text: &str| {
-            let text = percent_decode_str(&text.replace('+', " ")).collect();
-            String::from_utf8(text).map_err(|_| Failure::invalid("query", "is not UTF-8"))
-        };
-        let mut left = Vec::new();
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            left.push((decode(name)?, decode(value)?));
-        }
+        // The parser would replace such bytes.
+        percent_decode_str(query)
+            .decode_utf8()
+            .map_err(|_| Failure::invalid("query", "is not UTF-8"))?;
+        let left = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         Ok(Self { left, known: Vec::new() })
     }
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use anabranch_base::env::blocking;
 use anabranch_core::kafka::Code;
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use super::connection::Session;
 
@@ -13,9 +15,7 @@ use super::connection::Session;
 pub(super) struct Aliases(BTreeMap<String, String>);
 
 fn id_in(name: &str) -> Option<[u8; 16]> {
-    let is_uuid = name.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
-    let digits = is_uuid.then(|| name.replace('-', ""))?;
-    u128::from_str_radix(&digits, 16).ok().map(u128::to_be_bytes)
+    Uuid::try_parse(name).ok().filter(|_| name.len() == Hyphenated::LENGTH).map(Uuid::into_bytes)
 }
 
 impl Session {

@@ -69,14 +69,9 @@ pub(super) fn id_of(uuid: &wire::Uuid) -> Result<EventId, Status> {
 }
 
 pub(super) fn parse_id(text: &str) -> Result<EventId, Status> {
-    let digits = text.replace('-', "");
-    let is_uuid = text.len() <= 36
-        && digits.len() == 32
-        && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let number = u128::from_str_radix(&digits, 16).ok().filter(|_| is_uuid);
-    number
-        .map(|number| EventId(number.to_be_bytes()))
-        .ok_or_else(|| Status::invalid_argument(format!("the id {text:.40} is not a UUID")))
+    uuid::Uuid::try_parse(text)
+        .map(|id| EventId(id.into_bytes()))
+        .map_err(|_| Status::invalid_argument(format!("the id {text:.40} is not a UUID")))
 }
 
 /// Form in which a client wants UUIDs.

@@ -33,7 +33,6 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Status};
@@ -142,14 +141,7 @@ struct Asked(BTreeMap<String, String>);
 
 impl Asked {
     fn parse(query: &str) -> Self {
-        let decode = |text: &str| {
-            percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
-        };
-        let pair = |pair: &str| {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (decode(name), decode(value))
-        };
-        Self(query.split('&').filter(|pair| !pair.is_empty()).map(pair).collect())
+        Self(form_urlencoded::parse(query.as_bytes()).into_owned().collect())
     }
 
     /// Returns the text of a parameter; empty if it is missing.
