@@ -1,12 +1,12 @@
 //! The ends of a node's certificates. A chain is valid only while all of its certificates are.
 
-use std::time::Duration;
+use rustls_pki_types::CertificateDer;
+use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner};
+use x509_cert::der::Decode;
+use x509_cert::name::Name;
 
-use rustls_pki_types::{CertificateDer, UnixTime};
-use webpki::{EndEntityCert, KeyUsage};
-
-/// First second of the year 10,000. X.509 has no later time, so every certificate has expired by then.
-const AFTER_ALL: Duration = Duration::from_secs(253_402_300_800);
+/// Fields of a certificate. Like rustls, the raw profile accepts serial numbers of any length.
+type Fields = TbsCertificateInner<Raw>;
 
 /// End of a certificate that the node depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,35 +27,29 @@ pub(super) fn on_path(
     roots: &[CertificateDer<'_>],
 ) -> Vec<Expiry> {
     let mut ends = Vec::new();
-    let mut next = chain.first().and_then(dated);
+    let mut next = chain.first().and_then(parse);
     // Issuers may name each other in a circle.
     for nth in 0..chain.len() {
-        let Some((certificate, unix_s)) = next else { break };
-        let is_root = nth > 0 && certificate.subject() == certificate.issuer();
-        ends.push(Expiry { unix_s, key, is_root });
-        if let Some((_, unix_s)) = named(roots, certificate.issuer()) {
-            ends.push(Expiry { unix_s, key: "tls.ca", is_root: true });
+        let Some(certificate) = next else { break };
+        let is_root = nth > 0 && certificate.subject == certificate.issuer;
+        ends.push(Expiry { unix_s: end(&certificate), key, is_root });
+        if let Some(root) = named(roots, &certificate.issuer) {
+            ends.push(Expiry { unix_s: end(&root), key: "tls.ca", is_root: true });
             break;
         }
-        next = named(&chain[1..], certificate.issuer());
+        next = named(&chain[1..], &certificate.issuer);
     }
     ends
 }
 
-fn named<'a>(all: &'a [CertificateDer<'a>], name: &[u8]) -> Option<(EndEntityCert<'a>, u64)> {
-    all.iter()
-        .filter_map(dated)
-        .filter(|(one, _)| one.subject() == name)
-        .max_by_key(|(_, end)| *end)
+fn named(all: &[CertificateDer<'_>], name: &Name) -> Option<Fields> {
+    all.iter().filter_map(parse).filter(|certificate| certificate.subject == *name).max_by_key(end)
 }
 
-/// Parses a certificate and finds its end. webpki tells the end only in the error for a later time.
-fn dated<'a>(der: &'a CertificateDer<'a>) -> Option<(EndEntityCert<'a>, u64)> {
-    let certificate = EndEntityCert::try_from(der).ok()?;
-    let never = UnixTime::since_unix_epoch(AFTER_ALL);
-    let error = certificate
-        .verify_for_usage(&[], &[], &[], never, KeyUsage::server_auth(), None, None)
-        .err()?;
-    let webpki::Error::CertExpired { not_after, .. } = error else { return None };
-    Some((certificate, not_after.as_secs()))
+fn parse(der: &CertificateDer<'_>) -> Option<Fields> {
+    Some(CertificateInner::from_der(der).ok()?.tbs_certificate)
+}
+
+fn end(certificate: &Fields) -> u64 {
+    certificate.validity.not_after.to_unix_duration().as_secs()
 }
