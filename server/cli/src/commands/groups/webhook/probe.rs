@@ -10,6 +10,10 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
+use prometheus_client::encoding::prometheus_text;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 
 use super::target::Url;
@@ -36,16 +40,18 @@ async fn ready(State(webhook): Shared) -> impl IntoResponse {
 
 async fn metrics(State(webhook): Shared) -> impl IntoResponse {
     let Health { accepted, failed, failing, is_outage, lacks_store } = webhook.health();
-    let metrics = [
-        ("accepted_posts_total", "counter", "Posts that the target has accepted", accepted),
-        ("failed_posts_total", "counter", "Posts that have failed", failed),
-        ("failing_events", "gauge", "Events whose streams wait", failing),
-        ("target_down", "gauge", "1 while the target seems to be down", is_outage.into()),
-        ("store_down", "gauge", "1 while the store hands out no events", lacks_store.into()),
-    ];
-    let lines = metrics.map(|(name, kind, meaning, value)| {
-        let name = format!("anabranch_webhook_{name}");
-        format!("# HELP {name} {meaning}.\n# TYPE {name} {kind}\n{name} {value}\n")
-    });
-    ([(CONTENT_TYPE, "text/plain; version=0.0.4")], lines.concat())
+    let mut all = Registry::with_prefix("anabranch_webhook");
+    let flag = |is_set: bool| ConstGauge::new(u64::from(is_set));
+    all.register(
+        "accepted_posts",
+        "Posts that the target has accepted",
+        ConstCounter::new(accepted),
+    );
+    all.register("failed_posts", "Posts that have failed", ConstCounter::new(failed));
+    all.register("failing_events", "Events whose streams wait", ConstGauge::new(failing));
+    all.register("target_down", "1 while the target seems to be down", flag(is_outage));
+    all.register("store_down", "1 while the store hands out no events", flag(lacks_store));
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, &all).expect("a string takes all text");
+    ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], text)
 }
