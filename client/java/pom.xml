@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>anabranch</groupId>
   <artifactId>anabranch-client</artifactId>
-  <version>0.5.0</version>
+  <version>0.6.0</version>
   <name>Anabranch client</name>
   <description>Client of Anabranch, an active-active, multi-region event store</description>
   <licenses>
