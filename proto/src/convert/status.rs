@@ -4,7 +4,7 @@ use anabranch_core::shard::SHARDS_MAX;
 
 use crate::v1::{RegionStatus, StatusRequest, StatusResponse};
 
-/// Returns the number of shards that an answer names. Nodes of earlier versions say 0.
+/// Returns the number of shards that an answer names.
 pub fn shard_count(said: u32) -> u16 {
     said.clamp(1, SHARDS_MAX.into()) as u16
 }

@@ -195,7 +195,7 @@ pub struct StoredCondition {
     pub query: Query,
     /// Streams of the condition.
     pub within: Within,
-    /// True if types that begin with `$` can breach it. Release 0.3.0 finds no such breaches, and lists must agree.
+    /// True if types that begin with `$` can breach it. False in the conditions that release 0.3.0 has stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_types: bool,
 }

@@ -13,7 +13,7 @@ const VERSION: u8 = 1;
 const BLANK: u8 = 1;
 const COMMAND: u8 = 2;
 const MEMBERSHIP: u8 = 3;
-/// Command that finalizes. Release 0.2.0 would restore it and pass over it, but refuses this kind.
+/// Command that finalizes.
 const FINALIZE: u8 = 4;
 
 /// Description of one chunk.

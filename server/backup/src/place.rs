@@ -25,8 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) const BRIEF_PATIENCE: Duration = Duration::from_secs(10);
 /// Number of chunks that are fetched at the same time.
 const READ_AHEAD: usize = 4;
-/// Largest manifest that is written or read. It has room for six million chunks, and gets pages only beyond that:
-/// release 0.2.0 reads no pages, and no larger file.
+/// Largest manifest that is written or read. It has room for six million chunks, and gets pages only beyond that.
 pub(crate) const MANIFEST_BYTES_MAX: u64 = if cfg!(test) { 4096 } else { 256 * 1024 * 1024 };
 
 /// A store that lists its files page by page.

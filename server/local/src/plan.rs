@@ -113,8 +113,7 @@ impl Plan {
     }
 }
 
-/// Returns only the keys that differ from their defaults, because an earlier release refuses keys that it does not know.
-/// Lists of tables, such as `[[nodes]]`, come last.
+/// Returns only the keys that differ from their defaults. Lists of tables, such as `[[nodes]]`, come last.
 ///
 /// # Errors
 /// A path is not UTF-8.

@@ -32,7 +32,7 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Plea {
     pub(super) node: u64,
-    /// Random number of the node's process, so that no answer to an earlier process counts. 0 from older releases.
+    /// Random number of the node's process, so that no answer to an earlier process counts.
     pub(super) nonce: u64,
 }
 

@@ -75,9 +75,7 @@ pub(super) fn check_append(
     if frame.forgiven == nonce || planted::is(Bug::LostDiskUnnoticed) {
         return Ok(());
     }
-    // Leaders of releases up to 0.2.0 forgive no empty node. They can still add a new one.
-    let must_ask = frame.voter || !frame.version.is_empty();
-    if must_ask && is_born(frame) && held < HELD_AT_BIRTH {
+    if is_born(frame) && held < HELD_AT_BIRTH {
         return Err(Forgotten::Lost);
     }
     // A later leader may have removed entries that were acknowledged to this one.
@@ -150,12 +148,10 @@ mod tests {
             check_append(frame, &request, held, Some(&of_term(own)), 77)
         };
         assert_eq!(check(&frame(false, true, 0), 0, 0), Ok(()), "the region is being born");
-        assert_eq!(check(&frame(true, false, 0), 0, 0), Ok(()), "it joins an old leader");
         for held in [0, 1] {
             let lost = Err(Forgotten::Lost);
             assert_eq!(check(&frame(true, true, 0), held, 0), lost);
-            let answer =
-                |forgiven| Frame { forgiven, version: "1".into(), ..frame(true, false, 0) };
+            let answer = |forgiven| Frame { forgiven, ..frame(true, false, 0) };
             assert_eq!(check(&answer(76), held, 0), lost, "an earlier process was forgiven");
             assert_eq!(check(&answer(77), held, 0), Ok(()));
         }

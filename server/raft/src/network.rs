@@ -253,8 +253,6 @@ impl Peer {
                     .compare(self.target, &theirs, leading)
                     .map_err(|_| self.on_diverged())?;
             }
-            // Earlier releases do not compare.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {}
             Ok(Err(status)) => return Err(self.on_status(&status)),
             Err(_) => return Err(self.on_silence(RPCTypes::AppendEntries, self.patience)),
         }

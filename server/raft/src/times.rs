@@ -19,7 +19,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 pub struct TimeAnswer {
     /// Id of the node.
     pub node: u64,
-    /// What it has told; `None` if it tells no time, as releases before 0.5.0 do.
+    /// What it has told; `None` if it tells no time.
     pub body: Option<Bytes>,
     /// Time from the question to the answer.
     pub round_trip: Duration,

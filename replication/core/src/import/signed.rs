@@ -78,8 +78,7 @@ impl Checks {
 }
 
 impl Importer {
-    /// Checks signatures with `scheme`, once the log signs. Until then, signatures are removed, because nodes of an
-    /// earlier version may still read the log.
+    /// Checks signatures with `scheme`, once the log signs. Until then, signatures are removed.
     pub fn checking(self, scheme: Arc<dyn Scheme>) -> Self {
         let checks = Checks {
             scheme,

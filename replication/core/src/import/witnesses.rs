@@ -100,7 +100,7 @@ impl Witnesses {
         Self { answers: BTreeMap::new(), awaited }
     }
 
-    /// Notes the answer of a region. `None` stands for an earlier version, which does not know the question.
+    /// Notes the answer of a region. `None` stands for an answer without a testimony.
     pub fn hear(&mut self, region: RegionName, testimony: Option<Testimony>) {
         self.answers.insert(region, testimony);
     }

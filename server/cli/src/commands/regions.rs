@@ -107,7 +107,7 @@ pub enum Command {
     },
     /// Make a region of an earlier version sign its events, and check those of others
     ///
-    /// Update all nodes of all regions first: earlier versions cannot read signatures. Then ask each region.
+    /// Ask each region.
     Sign(Reach),
 }
 

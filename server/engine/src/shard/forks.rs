@@ -138,7 +138,7 @@ impl Heads {
     }
 }
 
-/// Returns the forks between this log and that of `other`; `None` if it does not answer. An earlier release shows none.
+/// Returns the forks between this log and that of `other`; `None` if it does not answer.
 pub(crate) async fn compare_with(
     state: &Arc<ShardState>,
     gossip: &Gossip,
@@ -147,10 +147,7 @@ pub(crate) async fn compare_with(
 ) -> Option<Vec<Fork>> {
     let call = Heads::question(state, shard);
     let answer = gossip.ask(other, shard, carried::call(call), ANSWER_WITHIN).await;
-    let theirs = match carried::read_answered(answer.ok()?).ok()? {
-        Err(status) if status.code() == Code::Unimplemented => return Some(Vec::new()),
-        answer => Heads::decode(answer.ok()?).ok()?,
-    };
+    let theirs = Heads::decode(carried::read_answered(answer.ok()?).ok()?.ok()?).ok()?;
     let forked = theirs.contradicted_by(state).await.into_iter();
     Some(forked.map(|origin| Fork { origin, holder: other.clone() }).collect())
 }

@@ -103,7 +103,7 @@ impl Recall {
     }
 }
 
-/// Returns the answer of a region's leader to [`LAST_RECEIVED`]. That of an earlier release is empty.
+/// Returns the answer of a region's leader to [`LAST_RECEIVED`].
 pub(super) async fn ask_last_received(
     gossip: &Gossip,
     other: &RegionName,
@@ -114,10 +114,7 @@ pub(super) async fn ask_last_received(
     let call =
         Call { method: LAST_RECEIVED.to_owned(), message: message.into(), ..Call::default() };
     let answer = gossip.ask(other, origin.shard, carried::call(call), ANSWER_WITHIN).await;
-    match carried::read_answered(answer.ok()?).ok()? {
-        Err(status) if status.code() == Code::Unimplemented => Some(Bytes::new()),
-        answer => answer.ok(),
-    }
+    carried::read_answered(answer.ok()?).ok()?.ok()
 }
 
 impl ShardState {

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response};
 
+use super::super::history::Witness;
 use super::super::identity::Identity;
 use super::super::link::Dialer;
 use super::super::network::{Factory, Use};
@@ -64,7 +65,8 @@ impl Raft for Endless {
         self.voted()
     }
     async fn compare(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
-        Err(Status::unimplemented("as in earlier releases"))
+        let body = Witness::of_state(Default::default()).encode();
+        Ok(Response::new(Frame { body, ..Frame::default() }))
     }
     async fn offer_snapshot(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("only appends and votes"))
