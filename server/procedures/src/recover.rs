@@ -8,7 +8,6 @@ use anabranch_client::wire::StatusResponse;
 use anabranch_client::{
     Client, Context, Cursor, Dot, Events, Filter, From, Order, Origin, ReadError, WriteLost,
 };
-use anabranch_core::format::Format;
 use anabranch_core::kafka::{GROUP_PREFIX, TRANSACTION_PREFIX, WHOLE_EVERY};
 use anabranch_core::{Seq, SessionToken};
 use anabranch_proto::convert::required;

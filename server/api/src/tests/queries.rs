@@ -3,14 +3,13 @@
 use anabranch_core::context::LastStamp;
 use anabranch_core::query::{CONDITION_KEY, Item, Query, StoredCondition, Within, tag_key};
 use anabranch_core::retention::{DELETED, TOMBSTONED};
-use anabranch_core::{Context, Cursor, Format, Limits, Region};
+use anabranch_core::{Context, Cursor, Limits};
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_request::{From, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::v1::refusal::Reason;
 use bytes::Bytes;
-use tokio::time::{Duration, sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 

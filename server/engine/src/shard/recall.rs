@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::inlet::Inlet;
 use super::{Shard, ShardState};

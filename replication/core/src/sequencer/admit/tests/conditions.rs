@@ -1,8 +1,6 @@
 //! Conditions by query.
 
 use super::*;
-use crate::command::Command;
-use crate::format::Format;
 use crate::id::Seq;
 use crate::query::{CONDITION_KEY, Condition, Item, Query, Within, tag_key};
 use crate::refusal::ConditionFailed;

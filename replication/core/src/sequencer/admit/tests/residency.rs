@@ -1,7 +1,6 @@
 use super::*;
 use crate::event::SaltSeed;
 use crate::prepared::{COMMITTED, PREPARED};
-use crate::{Command, Format};
 
 /// Returns the event that sets a rule, or that removes it if there are no holders.
 fn rule(category: &str, holders: &str) -> Event {

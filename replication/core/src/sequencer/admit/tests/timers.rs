@@ -2,7 +2,6 @@ use super::*;
 use crate::event::SaltSeed;
 use crate::refusal::{TimerState, WrongRevision};
 use crate::timer::{self, AT_KEY, FIRED};
-use crate::{Command, Format};
 
 fn asked(id: &str, action: (&str, &str)) -> Event {
     let metadata = [("$timer", id), ("$type", "Expired"), action];

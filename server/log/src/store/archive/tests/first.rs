@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::Range;
 
-use anabranch_core::{Command, Context, Format, Incarnation, Origin};
+use anabranch_core::{Command, Context, Incarnation, Origin};
 use bytes::Bytes;
 
 use super::*;

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anabranch_core::{Context, Format, Origin};
+use anabranch_core::{Context, Origin};
 use parking_lot::Mutex;
 
 use crate::archive::object::Object;
