@@ -1,5 +1,6 @@
 //! Text that users bring: UTF-8, or UTF-16 with a byte order mark. No character is ever replaced.
 
+use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 
 use encoding_rs::{Decoder, DecoderResult, UTF_8};
@@ -24,36 +25,42 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
 
 /// Decodes a stream to UTF-8. It fails with [`ErrorKind::InvalidData`] once the text before a fault is read.
 pub fn reader(from: impl BufRead) -> impl BufRead {
-    BufReader::new(Decoding { from, decoder: UTF_8.new_decoder(), end: None })
+    BufReader::new(Decoding {
+        from,
+        decoder: UTF_8.new_decoder(),
+        ready: VecDeque::new(),
+        end: None,
+    })
 }
 
-/// Stream that is being decoded. Each read must have room for a whole character, which [`BufReader`] ensures.
+/// Stream that is being decoded.
 struct Decoding<R> {
     from: R,
     decoder: Decoder,
+    /// Decoded bytes that were not read yet. A read may have no room for a whole character.
+    ready: VecDeque<u8>,
     /// Last result of the decoder, once it must not be called again.
     end: Option<DecoderResult>,
 }
 
 impl<R: BufRead> Read for Decoding<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.end.is_none() {
+        while self.ready.is_empty() && self.end.is_none() {
             let bytes = self.from.fill_buf()?;
             let is_last = bytes.is_empty();
+            let mut part = [0; 4096];
             let (result, read, written) =
-                self.decoder.decode_to_utf8_without_replacement(bytes, out, is_last);
+                self.decoder.decode_to_utf8_without_replacement(bytes, &mut part, is_last);
             self.from.consume(read);
+            self.ready.extend(&part[..written]);
             if is_last || matches!(result, DecoderResult::Malformed(..)) {
                 self.end = Some(result);
             }
-            if written > 0 {
-                return Ok(written);
-            }
         }
-        match self.end {
-            Some(DecoderResult::InputEmpty) => Ok(0),
-            _ => Err(io::Error::new(ErrorKind::InvalidData, NOT_UNICODE)),
+        if self.ready.is_empty() && matches!(self.end, Some(DecoderResult::Malformed(..))) {
+            return Err(io::Error::new(ErrorKind::InvalidData, NOT_UNICODE));
         }
+        self.ready.read(out)
     }
 }
 
