@@ -365,7 +365,7 @@ mod tests {
                 shard: ShardId(0),
                 origin: Some(origin(region)),
             };
-            board.up(&name(region), &hello, SocketAddr::from(([127, 0, 0, 1], 9)), true);
+            board.up(&name(region), &hello, SocketAddr::from(([127, 0, 0, 1], 9)));
         }
         board
     }

@@ -1,13 +1,10 @@
-//! Tests of the words that commands and configuration files use.
-
-use std::fs;
+//! Tests of the words that commands use.
 
 use serde_json::{Value, json};
-use tempfile::tempdir;
 
+use crate::done;
 use crate::lifecycle::at;
 use crate::region::one_region;
-use crate::{certificates, done, run, text, write_config};
 
 /// Beginnings of words for which the field has a standard term.
 const OWN_WORDS: [&str; 16] = [
@@ -79,38 +76,4 @@ fn every_listing_has_json() {
         json!({"user": "ada", "has_password": false, "roles": ["shop"], "quotas": {"streams": 7}});
     let role = json!({"role": "shop", "permissions": [{"verb": "read", "streams": "order"}], "quotas": {}});
     assert_eq!(listed("access"), [user, role]);
-}
-
-#[test]
-fn a_key_is_read_under_either_name_but_not_under_both() {
-    let dir = tempdir().unwrap();
-    certificates(dir.path(), "eu");
-    let us = "[[regions]]\nname = 'us'\ngossip = ['127.0.0.1:24013']";
-    write_config(dir.path(), "eu", [24001, 24002, 24003], us);
-    fs::write(dir.path().join("none.pem"), "").unwrap();
-    let file = dir.path().join("eu.toml");
-    let plain = fs::read_to_string(&file).unwrap();
-    let check = |top: &str, tls: &str| {
-        let rest = plain.replace("[tls]\n", &format!("[tls]\n{tls}\n"));
-        fs::write(&file, format!("{top}\n{rest}")).unwrap();
-        run(["serve", "--check", "--config", file.to_str().unwrap()])
-    };
-    let new = check("learner = true\nsuspend-after = '1h'", "revoked = 'none.pem'");
-    let released = check("guest = true\npark-after = '1h'", "withdrawn = 'none.pem'");
-    assert!(new.status.success(), "{}", text(&new.stderr));
-    let shown = text(&new.stdout);
-    assert_eq!(shown, text(&released.stdout));
-    for part in ["of `learner`.\nguest = true", "park-after = \"1h\"", "none.pem"] {
-        assert!(shown.contains(part), "{shown}");
-    }
-    for (top, tls, name) in [
-        ("guest = true\nlearner = true", "", "learner"),
-        ("park-after = '1h'\nsuspend-after = '1h'", "", "suspend-after"),
-        ("", "withdrawn = 'none.pem'\nrevoked = 'none.pem'", "tls.revoked"),
-    ] {
-        let both = check(top, tls);
-        let said = text(&both.stderr);
-        assert_eq!(both.status.code(), Some(2), "{said}");
-        assert!(said.contains(&format!("earlier name of {name}, which is also set")), "{said}");
-    }
 }

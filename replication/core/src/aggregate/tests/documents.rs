@@ -71,7 +71,7 @@ fn two_equal_stocktakes_do_not_add_up() {
         json!({ "n": "pn-counter" }),
         json!({ "Counted": ["n = $.n"], "Sold": ["n -= 1"] }),
     );
-    assert_eq!(regions.definition.to_json().rounded()["format"], 5);
+    assert_eq!(regions.definition.to_json()["format"], 5);
     regions.append("eu", "Sold", Json::Null);
     regions.heal();
     regions.append("eu", "Counted", json!({ "n": 5 }));
@@ -89,7 +89,7 @@ fn functions_read_dates_and_numbers() {
         let mut regions = Regions::new(json!({ "r": "flag" }));
         regions.definition =
             defined(json!({ "r": "lww-register" }), json!({ "E": [format!("r = {function}($)")] }));
-        assert_eq!(regions.definition.to_json().rounded()["format"], 5);
+        assert_eq!(regions.definition.to_json()["format"], 5);
         regions.append("eu", "E", argument);
         regions.value("r")
     };
@@ -107,5 +107,5 @@ fn functions_read_dates_and_numbers() {
         assert_eq!(of("number", wrong), Json::Null);
     }
     let named_so = defined(json!({ "day": "ordered from 0" }), json!({ "E": ["day = day + (1)"] }));
-    assert_eq!(named_so.needs(), None);
+    assert_eq!(named_so.to_json().get("format"), None);
 }

@@ -494,12 +494,3 @@ fn a_pattern_gives_a_home_to_the_categories_without_one() {
     assert!(is_sequenced(&eu.strict("account-1", Expected::NoStream)));
     assert!(!eu.region.awaits_confirmation());
 }
-
-#[test]
-fn a_patch_needs_its_format_also_beside_rights() {
-    let patch = r#"{"do": [{"field": "d", "do": "merge", "value": {}}]}"#;
-    for kind in [aggregate::EVENT_TYPE, rights::EVENT_TYPE] {
-        let refusal = Lone::new().refusal(vec![Event::bare("c-1".into(), kind, patch.into())]);
-        assert!(refusal.to_string().contains("needs format 5"), "{refusal}");
-    }
-}

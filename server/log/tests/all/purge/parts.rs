@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 
 use anabranch_core::{Context, Digest};
+use anabranch_log::disk::OpenMode;
 use anabranch_log::store::{Part, Salvage, ScrubError};
 
 use super::*;
@@ -316,7 +317,7 @@ fn a_snapshot_of_format_3_is_read_until_a_purge_turns_it_into_parts() {
     let disk = MemoryDisk::new(1);
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("recorded/format-3");
     for dir in ["log", "snapshot", "snapshot/2"].map(Path::new) {
-        disk.create_dir_all(dir).unwrap();
+        disk.create_dir(dir).unwrap();
         let entries = std::fs::read_dir(recorded.join(dir)).unwrap().map(Result::unwrap);
         for file in entries.filter(|entry| entry.path().is_file()) {
             let path = dir.join(file.file_name());

@@ -7,11 +7,6 @@ use crate::refusal::ConditionFailed;
 use crate::retention::DELETED;
 use crate::sequencer::{Finding, Guarded};
 
-fn upgraded() -> Lone {
-    let mut eu = Lone::new();
-    eu
-}
-
 /// Reads an item such as `A B #x`.
 fn item(text: &str) -> Item {
     let words = text.split_whitespace().map(str::to_owned);
@@ -91,16 +86,16 @@ fn a_condition_sees_its_own_bundle_and_appends_and_imports_on_their_way() {
             let within = within.clone();
             guarded(event("c-1", "x"), Condition { within, ..unless(query, &[(region, covered)]) })
         };
-        let mut eu = upgraded();
+        let mut eu = Lone::new();
         let batch = vec![before.clone(), asked("eu")];
         let (_, verdicts) = eu.sequencer.sequence(NOW, &eu.region, batch).unwrap();
         assert_eq!(failed_at(&verdicts[1]), wanted, "{query} in one bundle");
 
-        let mut eu = upgraded();
+        let mut eu = Lone::new();
         eu.ask(before.clone());
         assert_eq!(failed_at(&eu.ask(asked("eu"))), wanted, "{query} behind an append");
 
-        let mut eu = upgraded();
+        let mut eu = Lone::new();
         let requests = std::slice::from_ref(&before.request);
         eu.import(Author::new(origin("us")).write(at(0), Context::new(), requests));
         assert_eq!(failed_at(&eu.ask(asked("us"))), wanted, "{query} behind an import");
@@ -110,7 +105,7 @@ fn a_condition_sees_its_own_bundle_and_appends_and_imports_on_their_way() {
 #[test]
 fn a_type_that_begins_with_a_dollar_fails_a_condition() {
     let claim = || guarded(marked("a-1", "$Custom #x"), unless("#x", &[]));
-    let mut eu = upgraded();
+    let mut eu = Lone::new();
     let (_, verdicts) = eu.sequencer.sequence(NOW, &eu.region, vec![claim(), claim()]).unwrap();
     assert_eq!(Vec::from_iter(verdicts.iter().map(failed_at)), [None, Some(1)]);
     assert_eq!(failed_at(&eu.ask(claim())), Some(1), "behind an append");
@@ -120,7 +115,7 @@ fn a_type_that_begins_with_a_dollar_fails_a_condition() {
 fn a_deletion_on_its_way_fails_the_conditions_that_have_read_its_stream() {
     let asked = || guarded(event("c-1", "x"), unless("#x", &[]));
     let behind_deletion = |guarded: Option<Guarded>| {
-        let mut eu = upgraded();
+        let mut eu = Lone::new();
         eu.ask(marked("a-1", DELETED).into());
         let searched = [(asked(), guarded.map(Finding::Guards).map(Box::new))];
         eu.sequencer.sequence_searched(NOW, &eu.region, searched).unwrap().1.remove(0)
@@ -134,7 +129,7 @@ fn a_deletion_on_its_way_fails_the_conditions_that_have_read_its_stream() {
 
 #[test]
 fn a_condition_never_passes_over_events_that_have_left_the_memory() {
-    let mut eu = upgraded();
+    let mut eu = Lone::new();
     let seat = |after| guarded(marked("seat-1", "Taken #x"), unless("#x", &[("eu", after)]));
     eu.append(marked("seat-1", "Taken #x"));
     assert_eq!(eu.ask(seat(0)), Verdict::Unsearched(Box::new(seat(0))));
@@ -155,7 +150,7 @@ fn a_condition_never_passes_over_events_that_have_left_the_memory() {
 
 #[test]
 fn a_retry_is_recognised_although_its_own_event_fails_its_condition() {
-    let mut eu = upgraded();
+    let mut eu = Lone::new();
     let rival = guarded(marked("seat-1", "Taken #x"), unless("#x", &[]));
     let mut first = rival.clone();
     first.request.producer = Some(tag(1, 1));
@@ -176,7 +171,7 @@ fn a_condition_is_strict_in_its_one_home_regional_without_one_and_else_refused()
     let accounts = || Within::Category("account".into());
     let moved = || Within::Stream("account-2".into());
     assert_eq!(Lone::new().checks("cart-1", Within::All, false), "expectations");
-    let mut eu = upgraded();
+    let mut eu = Lone::new();
     assert_eq!(eu.checks("account-1", accounts(), false), "regional");
     assert_eq!(eu.checks("account-1", accounts(), true), "condition.strict");
     eu.append(declared("eu"));
@@ -202,7 +197,7 @@ fn a_condition_is_strict_in_its_one_home_regional_without_one_and_else_refused()
 
 #[test]
 fn a_hand_over_sends_the_next_condition_of_its_own_bundle_to_the_new_home() {
-    let mut eu = upgraded();
+    let mut eu = Lone::new();
     eu.append(declared("eu"));
     eu.confirm_all();
     let within = Within::Category("account".into());
