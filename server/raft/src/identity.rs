@@ -298,16 +298,16 @@ mod tests {
         receiver.learn(SHARD, Incarnation(7));
         let on_trial = node("eu", 1).of_cluster("test").frame(SHARD, 2, Bytes::new());
         assert!(matches!(receiver.admit(&on_trial), Err(Misdirected::Cluster { .. })));
-        let elsewhere = node("us", 1).frame(SHARD, 2, Bytes::new());
+        let elsewhere = node("us", 1).of_cluster("prod").frame(SHARD, 2, Bytes::new());
         assert!(matches!(receiver.admit(&elsewhere), Err(Misdirected::Region { .. })));
-        let earlier = node("eu", 1);
+        let earlier = node("eu", 1).of_cluster("prod");
         earlier.learn(SHARD, Incarnation(6));
         let earlier = earlier.frame(SHARD, 2, Bytes::new());
         let refused = Misdirected::Incarnation { theirs: Incarnation(6), ours: Incarnation(7) };
         assert_eq!(receiver.admit(&earlier), Err(refused));
-        let misrouted = node("eu", 1).frame(SHARD, 3, Bytes::new());
+        let misrouted = node("eu", 1).of_cluster("prod").frame(SHARD, 3, Bytes::new());
         assert!(matches!(receiver.admit(&misrouted), Err(Misdirected::Node { meant: 3, .. })));
-        let mut absurd = node("eu", 1).frame(SHARD, 2, Bytes::new());
+        let mut absurd = node("eu", 1).of_cluster("prod").frame(SHARD, 2, Bytes::new());
         absurd.shard = 1 << 20;
         assert!(matches!(receiver.admit(&absurd), Err(Misdirected::Shard { .. })));
     }

@@ -12,6 +12,7 @@ mod terms;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anabranch_core::Format;
 use anabranch_core::{Incarnation, RegionName};
 use anabranch_local::ports;
 use anabranch_proto::internal::{Frame, raft_client::RaftClient};
@@ -392,6 +393,7 @@ async fn messages_of_another_region_incarnation_or_node_are_refused() {
     // A vote in a much later term, which Raft would have to accept.
     let vote = Bytes::from_static(&[0xff, 0x7f, 9, 0, 0, 0]);
     let frame = Frame {
+        reads: Format::NEWEST.0.into(),
         region: "eu".to_owned(),
         incarnation: Bytes::new(),
         shard: 0,

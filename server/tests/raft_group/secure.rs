@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use anabranch_core::Format;
 use anabranch_gossip::{LiveTls, TlsIdentity};
 use anabranch_proto::internal::{Frame, raft_client::RaftClient};
 use bytes::Bytes;
@@ -81,7 +82,14 @@ async fn ask_for_a_vote(cluster: &Cluster, tls: ClientTlsConfig) -> Result<(), S
     let endpoint = Endpoint::from_shared(address).unwrap().tls_config(tls).unwrap();
     let channel: Channel = endpoint.connect_lazy();
     let body = Bytes::from_static(&[0xff, 0x7f, 9, 0, 0, 0]);
-    let frame = Frame { region: "eu".to_owned(), from: 9, to: 1, body, ..Frame::default() };
+    let frame = Frame {
+        region: "eu".to_owned(),
+        from: 9,
+        to: 1,
+        body,
+        reads: Format::NEWEST.0.into(),
+        ..Frame::default()
+    };
     RaftClient::new(channel).vote(frame).await.map(drop)
 }
 

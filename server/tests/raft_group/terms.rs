@@ -1,5 +1,6 @@
 //! Terms that no election can have reached.
 
+use anabranch_core::Format;
 use anabranch_core::codec::Put;
 use anabranch_proto::internal::{Frame, raft_client::RaftClient};
 use bytes::Bytes;
@@ -14,7 +15,14 @@ const STRANGER: u64 = 9;
 
 fn frame(body: Vec<u8>) -> Frame {
     let region = "eu".to_owned();
-    Frame { region, from: STRANGER, to: 1, body: body.into(), ..Frame::default() }
+    Frame {
+        region,
+        from: STRANGER,
+        to: 1,
+        body: body.into(),
+        reads: Format::NEWEST.0.into(),
+        ..Frame::default()
+    }
 }
 
 fn put_log_id(out: &mut Vec<u8>, term: u64) {

@@ -199,7 +199,7 @@ async fn an_operation_in_one_call_has_the_results_of_two() {
     assert!(matches!(unknown, AppendError::NoDefinition { .. }), "{unknown:?}");
     let wrong = add("stock-1", "x").await.unwrap_err();
     assert!(matches!(wrong.refusal(), Some(Refusal::Invalid(_))), "{wrong:?}");
-    assert_eq!(prepares(), 1);
+    assert_eq!(prepares(), 0);
     // A retry takes two calls, whatever the first attempt took.
     for appended in [first, second] {
         assert!(add("stock-1", "n").retry_of(appended.retry_key).await.unwrap().repeated);

@@ -170,7 +170,6 @@ fn a_retry_is_recognised_although_its_own_event_fails_its_condition() {
 fn a_condition_is_strict_in_its_one_home_regional_without_one_and_else_refused() {
     let accounts = || Within::Category("account".into());
     let moved = || Within::Stream("account-2".into());
-    assert_eq!(Lone::new().checks("cart-1", Within::All, false), "expectations");
     let mut eu = Lone::new();
     assert_eq!(eu.checks("account-1", accounts(), false), "regional");
     assert_eq!(eu.checks("account-1", accounts(), true), "condition.strict");

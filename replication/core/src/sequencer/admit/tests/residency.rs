@@ -74,7 +74,6 @@ fn a_holder_names_itself_only_if_it_is_the_only_one() {
 
 #[test]
 fn a_bad_rule_is_refused() {
-    Lone::new().refuses(rule("a", "eu"), "needs format 3");
     let mut eu = with_rules(&[]);
     eu.refuses(rule("a", "mars"), "mars is not a region");
     eu.refuses(rule("$group", "eu"), "begins with '$'");

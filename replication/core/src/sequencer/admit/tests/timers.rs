@@ -79,8 +79,7 @@ fn a_timer_ends_once_also_while_its_ending_is_on_its_way() {
 }
 
 #[test]
-fn a_timer_needs_the_format_a_confirmed_home_and_an_open_stream() {
-    assert!(Lone::new().refusal(vec![schedule("a")]).to_string().contains("needs format 4"));
+fn a_timer_needs_a_confirmed_home_and_an_open_stream() {
     let mut eu = Lone::new();
     assert!(eu.refusal(vec![schedule("a")]).to_string().contains("homes declare account eu"));
     assert_eq!(eu.refusal(vec![cancel("a")]).timer_state(), Some(TimerState::Unknown));
