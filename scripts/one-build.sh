@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 {
-    grep -ohP '(CARGO_\w+=\S+ )*cargo (build|run|test|checked)\b.*?(?= -- | --$| --`| &&| *[`#;{]|$)' \
+    grep -ohP '(CARGO_\w+=\S+ )*cargo (build|run|test|checked)\b.*?(?= -- | --\W| --$| &&| *[`#;{]|$)' \
         README.md CONTRIBUTING.md benches/*.md justfile docs/contribute/*.md |
         grep -vE -e '--profile dist' | sed 's/cargo run/cargo build/'
     cargo tree --workspace --depth 0 --prefix none | awk '/^anabranch/ { print "cargo test -p " $1 }'

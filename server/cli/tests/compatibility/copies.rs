@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use anabranch_core::retention::is_marker;
+
 use crate::folders::{archives, compare, parts, save_answers, tar, unpack_file};
 use crate::site::{Site, eventually};
 
@@ -31,24 +33,36 @@ pub fn record(site: &Site, release: &Path) {
     tar(site, &release.join(ARCHIVE), &files);
 }
 
-/// Returns the stream, the type and the data of the users' events in an export.
+/// Returns the stream, the type and the data of the users' events in an export, without deletions.
 fn events(export: &str) -> Vec<String> {
     let lines = parts(export).into_iter();
     let lines = lines.filter(|line| !line["stream"].as_str().unwrap().starts_with('$'));
+    let lines = lines.filter(|line| !is_marker(line["type"].as_str().unwrap()));
     lines.map(|line| format!("{} {} {}", line["stream"], line["type"], line["data"])).collect()
 }
 
 #[test]
 fn backups_of_each_release_restore_an_installation() {
     for archive in archives(ARCHIVE) {
-        for region in ["eu", "us"] {
+        // Only `eu` holds the payload of `patient-1`.
+        for (region, loss) in [("eu", ""), ("us", "--lose-payloads")] {
             let mut site = unpack_file(&archive);
             let backup = format!("{region}.backup --keys {region}.keys -c {region}.toml");
             site.run(&format!("backup verify {backup}")).unwrap();
-            site.run(&format!("restore {backup} --as installation")).unwrap();
+            site.run(&format!("restore {backup} --as installation {loss}")).unwrap();
             site.start(region);
             site.ask_at(region);
-            compare(&site, &archive);
+            let mut wanted = events(&fs::read_to_string(site.path("exported")).unwrap());
+            wanted.retain(|event| loss.is_empty() || !event.contains("patient-1"));
+            let mut held = events(&site.done("export - --skip-withheld"));
+            // The recorded answers have the regional order of `eu`.
+            if region == "eu" {
+                compare(&site, &archive);
+            } else {
+                wanted.sort();
+                held.sort();
+            }
+            assert_eq!(held, wanted, "{region}");
             site.done("append fresh-1 Written");
         }
     }
@@ -65,5 +79,7 @@ fn the_export_of_each_release_fills_a_new_installation_once() {
             eventually(|| site.run("import export.ndjson.zst"));
             assert_eq!(events(&site.done("export -")), exported);
         }
+        let refusal = site.run("append note-1 Written").unwrap_err();
+        assert!(refusal.contains("deleted for good"), "{refusal}");
     }
 }
