@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anabranch_backup::Place;
-use anabranch_core::format::Format;
 use anabranch_server::env::{OsSeeds, RealStorage, Storage};
 use anabranch_server::keys::{FILE, Keys, Saved, SavedObject, Sizes};
 use tempfile::TempDir;
