@@ -250,8 +250,8 @@ fn an_upgrade_is_finalized_under_faults() {
 
         trial.restart(silent, NEW);
         trial.restart(FAR, NEW);
-        trial.until("all hold the late event", |trial| trial.all(|log| log.stream(LATE).is_some()));
         assert!(!trial.acknowledged.is_empty());
+        trial.acknowledged.push(LATE.into());
         for stream in trial.acknowledged.clone() {
             let holds = |log: &Region| log.stream(&stream).is_some();
             trial.until(&stream, |trial| {
