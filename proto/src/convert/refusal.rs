@@ -141,7 +141,8 @@ fn to_wire(refusal: Refusal, words: &str) -> Option<(Code, Reason)> {
         }
         Refusal::BadRights(_) => (Code::InvalidArgument, Reason::Invalid(field("events.payload"))),
         Refusal::NotNow(wrong) => (Code::FailedPrecondition, Reason::Invalid(wrong.into())),
-        Refusal::ConditionFailed(ConditionFailed { event, stream, kind }) => {
+        Refusal::ConditionFailed(failed) => {
+            let ConditionFailed { event, stream, kind } = *failed;
             let event = Some((&event).into());
             let failed = refusal::ConditionFailed { event, stream, r#type: kind };
             (Code::FailedPrecondition, Reason::ConditionFailed(failed))

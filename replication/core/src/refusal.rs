@@ -37,7 +37,7 @@ pub enum Refusal {
     NotNow(Invalid),
     /// An event matches the query of the condition. Read again, and decide again.
     #[error("condition: {}", .0.in_full())]
-    ConditionFailed(ConditionFailed),
+    ConditionFailed(Box<ConditionFailed>),
     /// A residency rule keeps the payloads in other regions. Append there.
     #[error("residency: {0}")]
     Withheld(Withheld),
@@ -249,7 +249,7 @@ pub enum Refusal {
 // `#[from]` would make these two the source of the error, and a report would then tell them twice.
 impl From<ConditionFailed> for Refusal {
     fn from(failed: ConditionFailed) -> Self {
-        Self::ConditionFailed(failed)
+        Self::ConditionFailed(Box::new(failed))
     }
 }
 
@@ -365,7 +365,7 @@ impl Refusal {
     /// Returns the matching event, if the append was refused because its condition does not hold.
     pub fn condition_failed(&self) -> Option<ConditionFailed> {
         let Self::ConditionFailed(failed) = self else { return None };
-        Some(failed.clone())
+        Some((**failed).clone())
     }
 
     /// Returns the holders to ask, if a residency rule is the reason.
