@@ -312,6 +312,7 @@ fn any_number_of_digests_between_few_events_fits_the_numbers_of_a_part() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the recording is in the repository")]
 fn a_snapshot_of_format_3_is_read_until_a_purge_turns_it_into_parts() {
     let history = History::with_entries(7, 120);
     let disk = MemoryDisk::new(1);
