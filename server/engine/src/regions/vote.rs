@@ -6,10 +6,11 @@ use anabranch_core::atlas::members::Change;
 use anabranch_core::import::Held;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, RegionName};
-use tokio::time::{Instant, timeout_at};
+use anabranch_gossip::LinkStatus;
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{ChangeError, Deciders, Links, Procedure, listed};
-use crate::shard::{Ballot, Shard};
+use super::{ChangeError, Deciders, LOOK_EVERY, Links, Procedure, listed};
+use crate::shard::{Ballot, SESSIONS_OPEN_WITHIN, Shard};
 
 /// Time that the regions have to decide in the first ballot, before this region opens another one. A new ballot
 /// replaces the one before, whose votes may still be on their way. So each ballot has twice the time.
@@ -22,6 +23,7 @@ impl Procedure<'_> {
         deciders: &Deciders,
         wish: impl Fn(&Region, &Links) -> Result<Option<Change>, ChangeError>,
     ) -> Result<(), ChangeError> {
+        self.await_first_sessions(deciders).await;
         let mut applied = self.shard.state().applied();
         let mut ballot_within = BALLOT_WITHIN;
         let mut ballot_until = Instant::now();
@@ -57,7 +59,25 @@ impl Procedure<'_> {
         }
     }
 
-    /// Refuses if a region that answers does not count votes, or if too few votes can arrive here.
+    /// Waits a moment if a majority needs members with which this node has not had a session yet. It may have just started.
+    async fn await_first_sessions(&self, deciders: &Deciders) {
+        let may_open = |state: &Region, links: &Links| {
+            let silent = self.silent(state, links);
+            let is_new = |link: &LinkStatus| link.sessions == 0 && silent.contains(&&link.region);
+            let new = links.0.iter().filter(|link| is_new(link)).count();
+            let heard = state.members().len() - silent.len();
+            (heard + 1..=heard + new).contains(&state.membership().majority())
+        };
+        let until = self.deadline.min(self.began + SESSIONS_OPEN_WITHIN);
+        while *deciders == Deciders::Majority
+            && self.look(may_open)
+            && Instant::now() + LOOK_EVERY < until
+        {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Refuses if too few votes can arrive here.
     fn check_vote(
         &self,
         state: &Region,

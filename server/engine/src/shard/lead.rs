@@ -71,7 +71,7 @@ const RESTART_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time that a new leader gives its first session with each other region to open. Regions that start together
 /// miss each other's first attempts.
-const SESSIONS_OPEN_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const SESSIONS_OPEN_WITHIN: Duration = Duration::from_secs(10);
 
 /// Age of the newest event from which missing receipts get an entry of their own. Until then, the next import brings them.
 const QUIET_AFTER_MS: u64 = 2_000;

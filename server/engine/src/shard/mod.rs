@@ -54,6 +54,7 @@ mod upkeep;
 mod wishes;
 mod witnesses;
 
+pub(crate) use self::lead::SESSIONS_OPEN_WITHIN;
 pub use append::{AppendError, Appended};
 pub use backup_check::{BackupAhead, BackupCheck};
 pub use base::{Arrival, Arrived, Base};

@@ -284,6 +284,19 @@ fn a_timer_does_not_fork_a_region_that_starts_from_older_disks() {
     at(&us, "regions rebuild eu --within 120");
 }
 
+#[test]
+fn a_change_of_regions_waits_for_the_first_sessions_after_a_start() {
+    let (_dir, [mut asia, mut eu, mut us]) = three_regions();
+    at(&us, "append probe Probed --regions 3 --within 60");
+    [&mut asia, &mut eu, &mut us].into_iter().for_each(Region::stop);
+    us.start();
+    std::thread::scope(|scope| {
+        scope.spawn(|| at(&us, "regions suspend eu --within 120"));
+        std::thread::sleep(Duration::from_secs(2));
+        spawn(&mut asia);
+    });
+}
+
 /// Starts the other regions, removes eu, and recovers its events in us.
 fn join_the_branch_of_eu([asia, eu, us]: [&mut Region; 3]) {
     spawn(asia);
