@@ -11,7 +11,7 @@ use super::rows::{self, Row};
 use super::{ConflictError, Side};
 use crate::read::View;
 
-/// Largest number of rows that are looked at for the events of one stream on one page of a read.
+/// Number of rows after which a read stops looking for further rivals of the events of one stream on one page.
 const ROWS_MAX: usize = if cfg!(test) { 20 } else { 10_000 };
 /// Rows in one read.
 const ROWS_AT_ONCE: usize = if cfg!(test) { 8 } else { 512 };
@@ -109,7 +109,8 @@ fn of_stream(
             Some(row) if rows.len() == ROWS_AT_ONCE => next = row.position + 1,
             _ => break,
         }
-        if looked_at >= ROWS_MAX {
+        // An event without a rival would be shown as free of conflicts, so its search goes to the end.
+        if looked_at >= ROWS_MAX && with.iter().all(|rivals| !rivals.is_empty()) {
             cut_short = true;
             break;
         }

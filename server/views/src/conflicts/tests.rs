@@ -445,6 +445,30 @@ async fn events_are_read_with_the_events_they_are_concurrent_with() {
 }
 
 #[tokio::test]
+async fn a_rival_is_found_behind_any_number_of_other_conflicts() {
+    let [eu, us, asia] = ["eu", "us", "asia"].map(|region| Site::new(region, &REGIONS, 8));
+    let write = |site: &Site, ms| site.append(ms, vec![vec![event("cart-1", "E", 1)]]);
+    write(&asia, 1);
+    write(&eu, 2);
+    us.import(&eu, 9);
+    for ms in 10..60 {
+        write(&eu, ms);
+        write(&us, ms);
+        eu.import(&us, 9);
+        us.import(&eu, 9);
+    }
+    eu.import(&asia, 9);
+    let mut kept = Kept::new(&eu);
+    kept.follow();
+    let Known { stream, dot: first, stamp, position, bundle_position, .. } = known(&eu).remove(0);
+    let asked = vec![Asked { stream, dot: first, stamp, position, bundle_position }];
+    let found = kept.conflicts.concurrency(ReadOrder::Regional, asked, soon()).await.unwrap();
+    let rivals =
+        found[0].as_ref().map(|found| Vec::from_iter(found.with.iter().map(|run| run.oldest())));
+    assert_eq!(rivals, Some(vec![dot("asia", 1)]));
+}
+
+#[tokio::test]
 async fn concurrent_votes_of_regions_are_not_conflicts() {
     let sites = ["eu", "us"].map(|region| Site::new(region, &["eu", "us"], 8));
     for site in &sites {
