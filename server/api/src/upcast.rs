@@ -28,6 +28,7 @@ impl Api {
     }
 
     /// Does the same, and keeps only the events that have a `wanted` type before, between or after their upcasters.
+    /// That includes an event which its upcaster does not fit: the reader must learn of it.
     async fn upcast_wanted(
         &self,
         shard: &Shard,
@@ -48,11 +49,10 @@ impl Api {
                 let newest = schema
                     .filter(|_| original.is_none())
                     .and_then(|schema| schema.upcast(&event.r#type, &event.payload));
-                let applied = schema.filter(|_| newest.is_some() || original.is_some());
                 let has_type = |types: &[String]| {
                     types.is_empty()
                         || types.contains(kind)
-                        || applied.is_some_and(|schema| schema.leads_to(kind, types))
+                        || schema.is_some_and(|schema| schema.leads_to(kind, types))
                 };
                 let matches = |item: &Item| {
                     has_type(&item.types)

@@ -12,6 +12,8 @@ use serde_json::Value;
 pub(crate) struct Patch {
     /// Operations, with wrapped values.
     pub(crate) operations: Vec<PatchOperation>,
+    /// True for each operation that is left out if the payload lacks the member to move or to remove.
+    optional: Vec<bool>,
     /// Size of the patch as serde_json writes it.
     pub(crate) bytes: usize,
 }
@@ -34,7 +36,8 @@ impl TryFrom<Vec<Json>> for Patch {
         }
         // Rounding must not hide a value of any length from the limit.
         let exact: usize = given.iter().map(|one| number_bytes(&one["value"])).sum();
-        Ok(Self { operations, bytes: bytes.max(exact) })
+        let optional = given.iter().map(|one| one["optional"] == Json::Bool(true)).collect();
+        Ok(Self { operations, optional, bytes: bytes.max(exact) })
     }
 }
 
@@ -42,7 +45,15 @@ impl Patch {
     /// Returns the patched payload, or `None` if the patch does not fit it.
     pub(crate) fn apply(&self, payload: &[u8]) -> Option<Vec<u8>> {
         let mut value = wrapped(&Json::from_slice(payload).ok()?);
-        for operation in &self.operations {
+        for (operation, is_optional) in self.operations.iter().zip(&self.optional) {
+            let taken = match operation {
+                PatchOperation::Move(moved) => Some(&moved.from),
+                PatchOperation::Remove(removed) => Some(&removed.path),
+                _ => None,
+            };
+            if *is_optional && taken.is_some_and(|path| value.pointer(path.as_str()).is_none()) {
+                continue;
+            }
             if let PatchOperation::Test(test) = operation {
                 if unwrapped(value.pointer(test.path.as_str())?) != unwrapped(&test.value) {
                     return None;
