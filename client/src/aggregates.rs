@@ -46,8 +46,8 @@ pub struct Aggregate {
     pub stream: String,
     /// Version of the definition that was used.
     pub version: u32,
-    /// Value of every field of the definition. Numbers are rounded to 64 bits, which keeps at least 15
-    /// digits. [`AggregateRef::get_exact`] keeps all.
+    /// Value of every field of the definition. For a number that 64 bits do not hold, call
+    /// [`AggregateRef::get_exact`].
     pub value: Map<String, Json>,
     /// Number of the stream's events that were processed, including bad ones.
     pub events: u64,
@@ -204,14 +204,14 @@ impl AggregateRef {
     ///
     /// # Errors
     /// [`ReadError::NoDefinition`], or [`ReadError::Unavailable`] while the nodes are still computing the
-    /// aggregates.
+    /// aggregates. [`ReadError::LongNumber`] if a double would round a number.
     pub async fn get(&self) -> Result<Aggregate, ReadError> {
-        Ok(self.get_exact().await?.rounded)
+        self.get_exact().await?.plain("`get_exact`")
     }
     /// Does the same as [`get`](Self::get), and keeps every digit of the numbers.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// As [`get`](Self::get), for its other reasons.
     pub async fn get_exact(&self) -> Result<ExactAggregate, ReadError> {
         self.ask(false).await
     }
@@ -221,7 +221,7 @@ impl AggregateRef {
     /// # Errors
     /// As [`get`](Self::get), and [`ReadError::Refused`] if the stream has too many events.
     pub async fn get_final(&self) -> Result<Aggregate, ReadError> {
-        Ok(self.get_final_exact().await?.rounded)
+        self.get_final_exact().await?.plain("`get_final_exact`")
     }
     /// Does the same as [`get_final`](Self::get_final), and keeps every digit of the numbers.
     ///

@@ -157,6 +157,16 @@ pub enum ReadError {
         /// Fault of the field.
         problem: String,
     },
+    /// An aggregate has a number that a double would round.
+    #[error("{stream} has the number {number:.60}, which a double would round; call {exact_call}")]
+    LongNumber {
+        /// Stream of the aggregate.
+        stream: String,
+        /// The number, with all digits.
+        number: String,
+        /// Call that keeps them.
+        exact_call: &'static str,
+    },
     /// The call needs payloads that a residency rule keeps in other regions. Ask one of them.
     #[error("residency: {0}")]
     Withheld(Withheld),

@@ -187,7 +187,8 @@ impl Event {
     /// Parses the payload as JSON.
     ///
     /// # Errors
-    /// If the payload is not valid JSON, does not fit the type `T`, or is [withheld](Self::is_withheld).
+    /// If the payload is not valid JSON, does not fit the type `T`, or is [withheld](Self::is_withheld). Also if `T`
+    /// would round a number: [`ExactJson`](crate::field::ExactJson) keeps every digit.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
         if let Some(placeholder) = self.withheld() {
             return Err(serde::de::Error::custom(format!(
@@ -196,7 +197,7 @@ impl Event {
                 placeholder.regions.join(",")
             )));
         }
-        serde_json::from_slice(&self.payload)
+        crate::digits::decode(&self.payload)
     }
     /// Returns the id that the client gave to the event, or else an id made from its identity. It is the
     /// same in every region.

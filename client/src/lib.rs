@@ -50,6 +50,7 @@ mod classes;
 mod client;
 mod conflicts;
 mod connect;
+mod digits;
 mod error;
 mod event;
 mod failure;

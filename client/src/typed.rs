@@ -47,7 +47,7 @@ impl Event {
             Err(Error::custom("its payload is forgotten; check `is_forgotten` first"))
         } else {
             self.json().and_then(|content: Box<RawValue>| {
-                serde_json::from_str(&format!("{{{kind}:{content}}}"))
+                crate::digits::decode(format!("{{{kind}:{content}}}").as_bytes())
             })
         };
         decoded.map(Some).map_err(|error| {

@@ -101,7 +101,7 @@ impl Client {
     ///
     /// The nodes compute the new aggregates in the background, and serve those of the previous version
     /// until they are ready. The call retries until it has an answer or reaches its deadline. Repeating
-    /// it is safe.
+    /// it is safe, also after a later version was declared. The answer then names that version.
     ///
     /// # Errors
     /// [`DefineError::Refused`] with [`ReadError::Invalid`] if the definition has a mistake, if there

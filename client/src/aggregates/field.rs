@@ -78,7 +78,9 @@ impl<K> Field<K> {
     }
     /// Returns the value, or `None` if there is nothing under the key.
     async fn read(&self) -> Result<Option<Json>, ReadError> {
-        Ok(self.read_exact().await?.map(|value| value.rounded()))
+        let Some(value) = self.read_exact().await? else { return Ok(None) };
+        super::exact::check_fits(&self.of.stream, &value, "`get_exact` of the aggregate")?;
+        Ok(Some(value.rounded()))
     }
     async fn read_exact(&self) -> Result<Option<ExactJson>, ReadError> {
         let of = match &self.key {

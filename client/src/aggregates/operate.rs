@@ -306,5 +306,6 @@ fn refusal(error: ReadError) -> AppendError {
         ReadError::Malformed { problem } => {
             AppendError::Rejected { code: Code::Internal, message: problem.to_string() }
         }
+        long @ ReadError::LongNumber { .. } => AppendError::invalid("value", long.to_string()),
     }
 }

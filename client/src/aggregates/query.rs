@@ -125,7 +125,8 @@ impl Query {
     /// [`ReadError::Unavailable`] while the nodes are still computing the aggregates.
     pub async fn page(self) -> Result<Page, ReadError> {
         let (all, next) = self.ask().await?;
-        Ok(Page { aggregates: all.into_iter().map(|exact| exact.rounded).collect(), next })
+        let plain = all.into_iter().map(|exact| exact.plain("`all` with `next_exact`"));
+        Ok(Page { aggregates: plain.collect::<Result<_, _>>()?, next })
     }
 
     /// Returns the aggregates of one page, and the start of the next.

@@ -42,7 +42,12 @@ impl Stream for Aggregates {
     type Item = Result<Aggregate, ReadError>;
 
     fn poll_next(mut self: Pin<&mut Self>, task: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
-        self.inner.poll_next_unpin(task).map_ok(|exact| exact.rounded)
+        let next = std::task::ready!(self.inner.poll_next_unpin(task));
+        let next = next.map(|exact| exact?.plain("`next_exact`"));
+        if matches!(next, Some(Err(_))) {
+            self.inner = futures_util::stream::empty().boxed();
+        }
+        Poll::Ready(next)
     }
 }
 

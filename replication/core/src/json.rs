@@ -14,7 +14,21 @@ use std::fmt;
 use std::ops::Index;
 
 pub use number::{BadNumber, Number, SUM_PLACES};
-pub use read::{Unfit, compact, is_unicode, vet};
+pub use read::{Unfit, compact, is_unicode, tokens, vet};
+
+/// Number of significant digits that a double always keeps.
+pub const DOUBLE_DIGITS: usize = f64::DIGITS as usize;
+
+/// Returns true for a JSON number whose value changes on its way through a 64-bit integer or a double.
+pub fn is_long(written: &str) -> bool {
+    let is_short = written.len() <= DOUBLE_DIGITS && !written.contains(['e', 'E']);
+    if is_short || written.parse::<i64>().is_ok() || written.parse::<u64>().is_ok() {
+        return false;
+    }
+    let rounded =
+        written.parse::<f64>().ok().and_then(|double| format!("{double:e}").parse::<Number>().ok());
+    rounded.is_none_or(|rounded| written.parse::<Number>().ok() != Some(rounded))
+}
 
 /// Members of an object, sorted by name.
 pub type Map = BTreeMap<String, Json>;
@@ -69,6 +83,17 @@ impl Json {
     /// Reads what [`from_total`](Self::from_total) made.
     pub fn as_total(&self) -> Option<Number> {
         self.as_number().or_else(|| self.as_str()?.parse().ok())
+    }
+
+    /// Returns a number in it that [`rounded`](Self::rounded) would change.
+    pub fn first_long_number(&self) -> Option<&str> {
+        match self {
+            Self::Number(written) => is_long(written).then_some(written),
+            Self::Array(all) => all.iter().find_map(Self::first_long_number),
+            Self::Object(all) => all.values().find_map(Self::first_long_number),
+            Self::CutName { value, .. } => value.first_long_number(),
+            Self::Null | Self::Bool(_) | Self::Text(_) | Self::Escaped { .. } => None,
+        }
     }
 
     /// Returns a member of an object.

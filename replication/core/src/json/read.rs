@@ -12,6 +12,11 @@ use super::{Json, Map};
 /// Most arrays and objects within each other. It bounds the stack.
 const DEPTH_MAX: usize = 128;
 
+/// Returns the tokens of JSON text: each bracket, comma, colon, text, number and literal.
+pub fn tokens(json: &RawValue) -> impl Iterator<Item = &str> {
+    Tokens(json.get())
+}
+
 /// Returns JSON text without the white space between its values, and otherwise unchanged.
 pub fn compact(json: &RawValue) -> String {
     Tokens(json.get()).collect()
