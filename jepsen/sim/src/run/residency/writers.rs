@@ -34,12 +34,14 @@ impl Actor {
         }
         let own = STEADY.into_iter().find(|category| self.holds(category)).unwrap_or(OPEN);
         while self.stays() {
-            if let Some(streams) = self.streams(&[own]).await
-                && match self.append(&streams).await {
+            let is_done = match self.streams(&[own]).await {
+                Some(streams) => match self.append(&streams).await {
                     Ok(()) => true,
                     Err(error) => self.is_home_lost(&error).await,
-                }
-            {
+                },
+                None => self.is_rule_barred(own).await,
+            };
+            if is_done {
                 break;
             }
             self.pause(PAUSE).await;
@@ -176,14 +178,28 @@ impl Actor {
         let home = match error.refusal() {
             Some(Refusal::HomeUnreachable { home, .. }) => Some(home.region.to_string()),
             // A home that a rule excludes is not even asked.
-            Some(Refusal::NotNow(invalid)) if invalid.field == "home" => {
-                let default = self.client.homes().get("*").await.ok().flatten();
-                default.map(|default| default.home.region)
-            }
+            Some(Refusal::NotNow(invalid)) if invalid.field == "home" => self.default_home().await,
             _ => None,
         };
-        let is_home = |lost: &usize| home == Some(region_name(*lost));
-        self.has_default_home && self.cast.lost_with_homes.iter().any(is_home)
+        home.is_some_and(|home| self.is_lost_default_home(&home))
+    }
+
+    /// Returns true if a category cannot get its rule, because that excludes the default home, which is lost.
+    async fn is_rule_barred(&self, category: &str) -> bool {
+        let Some((home, holders)) = self.default_home().await.zip(self.cast.holders(category))
+        else {
+            return false;
+        };
+        self.is_lost_default_home(&home) && holders.names().all(|holder| holder != home)
+    }
+
+    async fn default_home(&self) -> Option<String> {
+        Some(self.client.homes().get("*").await.ok()??.home.region)
+    }
+
+    fn is_lost_default_home(&self, home: &str) -> bool {
+        self.has_default_home
+            && self.cast.lost_with_homes.iter().any(|lost| home == region_name(*lost))
     }
 
     fn acknowledged(&self, first: usize, appended: &Appended, by_two: bool) {
