@@ -1,10 +1,13 @@
 //! The service `anabranch.v1.Aggregates`.
 
+mod defaults;
 mod defining;
 mod feed;
 mod inserted;
 mod operating;
 mod reading;
+
+pub(crate) use defaults::check_losers_chosen;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,8 +63,14 @@ impl Service for Api {
         request: Request<v1::DefineRequest>,
     ) -> Result<Response<v1::DefineResponse>, Status> {
         let message = request.get_ref();
-        let definition = defining::read(&message.definition)?;
-        self.check(&request, &Verb::Declare.on(Streams::Category(definition.category.clone())))?;
+        let sent = defining::read(&message.definition)?;
+        self.check(
+            &request,
+            &Verb::Declare.on(Streams::Category(sent.definition.category.clone())),
+        )?;
+        let first = self.gateway.shards().first();
+        self.await_session(first, message.session_token.clone(), message.deadline_ms).await?;
+        let definition = sent.with_defaults(first).await?;
         self.check_residency_of(&definition)?;
         self.finish_defining(&request, &definition).await?;
         if !message.force {

@@ -29,7 +29,8 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use super::declare::declaring;
+use super::aggregates::check_losers_chosen;
+use super::declare::{End, in_turn};
 use super::page::{PAGE_DEFAULT, page_size};
 use super::read::not_read;
 use super::read::session_token;
@@ -130,8 +131,12 @@ impl Service for Api {
         let category = self.name("category", message.category.clone())?;
         self.check(&request, &Verb::Declare.on(Streams::Category(category)))?;
         let policy = policy(&message.policy, &message.regions)?;
-        in_each(self.shards_of_rules(), |shard| self.set_policy_in(shard, &request, policy.clone()))
-            .await
+        let set_in = |shard| {
+            let (request, policy) = (&request, &policy);
+            let set = move |end| self.set_policy_in(shard, request, policy.clone(), end);
+            in_turn::<Declaration, _, _>(shard, &message.category, set)
+        };
+        in_each(self.shards_of_rules(), set_in).await
     }
 
     async fn policies(
@@ -236,6 +241,7 @@ impl Api {
         shard: &Shard,
         request: &Request<v1::SetPolicyRequest>,
         policy: Policy,
+        end: End,
     ) -> Result<v1::SetPolicyResponse, Status> {
         let v1::SetPolicyRequest { category, version, session_token, deadline_ms, .. } =
             request.get_ref().clone();
@@ -255,8 +261,11 @@ impl Api {
             ..v1::SetPolicyResponse::default()
         };
         if !repeated {
+            if shard.id() == ShardId(0) {
+                check_losers_chosen(shard, &category, &policy).await?;
+            }
             let declaration = Declaration { category, version, policy };
-            let append = v1::AppendRequest { session_token, ..declaring(shard, &declaration) };
+            let append = v1::AppendRequest { session_token, ..end.declaring(&declaration) };
             let appended = self.append_rule(shard, request, append).await?;
             (response.dot, response.session_token) = (appended.first, appended.session_token);
         }

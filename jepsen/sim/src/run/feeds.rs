@@ -305,6 +305,8 @@ fn first_version(category: &str) -> Json {
 }
 
 fn add(definition: &mut Json, form: &Form) {
+    // Some events lack an amount or a spender on purpose.
+    definition["bad_events"] = "skip".into();
     definition["fields"][form.field] = form.kind.into();
     let statements = definition["on"][SPENT].as_array_mut().expect("budgets have statements");
     statements.push(form.statement.into());

@@ -18,17 +18,19 @@ use anabranch_views::read::Target;
 use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
+use super::defaults::Sent;
 use super::{newest, refused};
 use crate::Api;
-use crate::declare::declaring;
+use crate::declare::{End, in_turn};
 use crate::read::token_of;
 
 /// Reads the definition of a request.
-pub(super) fn read(text: &[u8]) -> Result<Definition, Status> {
+pub(super) fn read(text: &[u8]) -> Result<Sent, Status> {
     vet(text, DEFINITION_BYTES, 2).map_err(|unfit| wrong(&unfit))?;
     let json = serde_json::from_slice(text)
         .map_err(|error| wrong(&format!("is not valid JSON: {error}")))?;
-    Definition::from_json(&json).map_err(|bad| wrong(&bad))
+    let definition = Definition::from_json(&json).map_err(|bad| wrong(&bad))?;
+    Ok(Sent { definition, names_bad_events: json.get("bad_events").is_some() })
 }
 
 fn wrong(problem: &dyn std::fmt::Display) -> Status {
@@ -176,6 +178,17 @@ impl Api {
         request: &Request<v1::DefineRequest>,
         definition: &Definition,
     ) -> Result<v1::DefineResponse, Status> {
+        let define = |end| self.define_at(shard, request, definition, end);
+        in_turn::<Definition, _, _>(shard, &definition.category, define).await
+    }
+
+    async fn define_at(
+        &self,
+        shard: &Shard,
+        request: &Request<v1::DefineRequest>,
+        definition: &Definition,
+        end: End,
+    ) -> Result<v1::DefineResponse, Status> {
         let mut response = v1::DefineResponse {
             category: definition.category.clone(),
             version: definition.version,
@@ -184,21 +197,23 @@ impl Api {
         let (known, seen) =
             self.known_definition(shard, request.get_ref(), &definition.category).await?;
         if let Some(known) = known {
-            let is_merged_into = known.version == definition.version
+            // Another region's declaration was merged with it, or a later version has replaced it.
+            let was_declared = known.version >= definition.version
                 && *known != *definition
                 && shard
                     .aggregates()
-                    .declarations(&known)
+                    .declarations(definition)
                     .await
                     .map_err(refused)?
                     .contains(definition);
-            if is_merged_into {
+            if was_declared && known.version == definition.version {
                 check_in_force(&known, definition)?;
             }
-            if is_merged_into || *known == *definition {
+            if was_declared || *known == *definition {
                 let target = Target::Stream(Definition::stream_of(&known.category));
                 return Ok(v1::DefineResponse {
                     repeated: true,
+                    version: known.version,
                     session_token: token_of(shard, target, seen).await,
                     ..response
                 });
@@ -206,7 +221,7 @@ impl Api {
             check_version(&known, definition)?;
         }
         let session_token = request.get_ref().session_token.clone();
-        let append = v1::AppendRequest { session_token, ..declaring(shard, definition) };
+        let append = v1::AppendRequest { session_token, ..end.declaring(definition) };
         let appended = self.append_rule(shard, request, append).await?;
         (response.dot, response.session_token) = (appended.first, appended.session_token);
         Ok(response)
@@ -216,7 +231,8 @@ impl Api {
     /// the aggregates without them. A definition that is among them stays in force. A second call repeats no declaration.
     pub(crate) async fn rebuild_without(&self, shard: &Shard, object: &str) -> Result<(), Status> {
         for definition in readable_definitions(shard).await?.into_values() {
-            let mut append = declaring(shard, &*definition);
+            let mut append =
+                End::of::<Definition>(shard, &definition.category).declaring(&*definition);
             for event in &mut append.events {
                 let mut id = blake3::Hasher::new();
                 id.update(object.as_bytes()).update(&event.payload);

@@ -1,7 +1,7 @@
 //! `anabranch aggregate`.
 
 mod definition;
-pub mod losers;
+mod losers;
 pub mod observed;
 mod operation;
 mod show;

@@ -46,7 +46,9 @@ async fn strict_definitions(
 ) -> Result<BTreeMap<String, Arc<Definition>>, Refusal> {
     let mut found = BTreeMap::new();
     for &category in categories {
-        let strict = definition(shard, category).await?.filter(|it| it.refuses_bad_events);
+        let strict = definition(shard, category)
+            .await?
+            .filter(|it| it.refuses_bad_events && !it.on.is_empty());
         found.extend(strict.map(|definition| (category.to_owned(), definition)));
     }
     Ok(found)
@@ -109,7 +111,14 @@ impl Gateway {
     ) -> Result<(), Refusal> {
         let runs = events.chunk_by(|one, next| category_of(one) == category_of(next));
         let categories: BTreeSet<_> = runs.map(|run| category_of(&run[0])).collect();
-        let definitions = strict_definitions(shard, &categories).await?;
+        // Operations are the usual events of an aggregate, and no statement applies to them.
+        let may_have_statements =
+            |event: &Event| !event.is_of_the_store() || event.stream.starts_with(timer::PREFIX);
+        let definitions = if events.iter().any(may_have_statements) {
+            strict_definitions(shard, &categories).await?
+        } else {
+            BTreeMap::new()
+        };
         let schemas = self.schemas(shard, categories).await?;
         if schemas.is_empty() && definitions.is_empty() {
             return Ok(());

@@ -6,11 +6,13 @@ use anabranch_base::admission::Account;
 use anabranch_base::env::{Awaited, blocking};
 use anabranch_core::Context;
 use anabranch_core::aggregate::{Definition, State};
+use anabranch_core::conflict::Policy;
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_log::store::PlacedEvent;
 use tokio::time::{Instant, timeout_at};
 
+use super::losers;
 use super::past::Past;
 use super::projection::Projection;
 use super::residence::Merged;
@@ -83,6 +85,15 @@ impl<V: View> Aggregates<V> {
             Ok(all)
         })
         .await
+    }
+
+    /// Returns the conflict policy of a category.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub async fn policy(&self, category: &str) -> Result<Policy, AggregateError> {
+        let (view, category) = (Arc::clone(&self.view), category.to_owned());
+        Ok(blocking(move || losers::policy(&*view, &category, |_| true)).await?)
     }
 
     /// Waits until every region is known to hold all declarations that this node has for a category. This node then has the

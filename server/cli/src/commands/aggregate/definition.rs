@@ -81,12 +81,6 @@ pub async fn define(args: Define) -> Result<Exit> {
         false if defined.repeated => println!("{category} version {version} is declared already"),
         false => println!("{category} version {version} is declared"),
     }
-    losers::warn_of_definition(
-        &client,
-        category,
-        &serde_json::from_str(&definition).unwrap_or_default(),
-    )
-    .await;
     Ok(Exit::Done)
 }
 

@@ -1,5 +1,6 @@
 //! Warning for aggregates that count events which have lost a conflict, unless their definition says so.
 //!
+//! A node refuses to declare that. But it may be stored, or two regions may have declared one half each.
 //! The warning never fails a command: the caller may not be allowed to see policies or definitions.
 
 use std::time::Duration;
@@ -20,20 +21,12 @@ pub async fn warn(client: &Client, category: &str) {
     }
 }
 
-/// Warns about a policy that was just set, which the node may not list yet.
-pub async fn warn_of_policy(client: &Client, category: &str, policy: &Policy) {
+async fn warn_of_policy(client: &Client, category: &str, policy: &Policy) {
     if *policy != Policy::KeepAll
         && let Ok(Ok(known)) = timeout(PATIENCE, client.definitions(category)).await
         && let Some(newest) = known.iter().max_by_key(|status| status.version)
     {
         tell(category, &newest.definition, policy);
-    }
-}
-
-/// Warns about a definition that was just declared, which the node may not list yet.
-pub async fn warn_of_definition(client: &Client, category: &str, definition: &Value) {
-    for declared in policies(client, category).await {
-        tell(category, definition, &declared.policy);
     }
 }
 

@@ -6,7 +6,6 @@ use anyhow::Result;
 use indicatif::HumanCount;
 use serde_json::{Value, json};
 
-use crate::commands::aggregate::losers;
 use crate::commands::connect::{Connect, explain};
 use crate::commands::print::{clean, harmless, utc};
 use crate::commands::{Exit, WrongUsage};
@@ -68,7 +67,6 @@ async fn set(args: Args, category: &str, policy: &str) -> Result<Exit> {
         (false, false) => format!("{} version {} is {policy}", set.category, set.version),
     };
     println!("{}", if args.json { harmless(&text) } else { clean(&text) });
-    losers::warn_of_policy(&client, category, &policy).await;
     Ok(Exit::Done)
 }
 

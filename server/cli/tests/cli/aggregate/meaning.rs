@@ -307,15 +307,16 @@ fn a_definition_chooses_whether_losers_count(two: &Two) {
         seat
     };
     let warns = |command: &str| text(&eu.run(command).stderr).contains(WARNING);
-    assert_eq!(eu.define(&seat(1, None)), "");
-    assert!(warns("conflicts policy seat first-writer-wins"));
     two.apart(|| {
+        // One region would refuse the second of these.
+        assert_eq!(eu.define(&seat(1, None)), "");
+        us.run("conflicts policy seat first-writer-wins");
         eu.run(r#"append seat-1 Taken --data {"by":"ada"}"#);
         us.run(r#"append seat-1 Taken --data {"by":"eve"}"#);
     });
     assert_eq!(eu.get("seat-1", 1)["value"]["holder"], "eve");
     assert!(warns("aggregate get seat-1") && warns("aggregate list"));
-    assert!(eu.define(&seat(1, None)).contains(WARNING));
+    assert_eq!(eu.define(&seat(1, None)), "");
     assert_eq!(eu.define(&seat(2, Some("count"))), "");
     assert!(!warns("aggregate get seat-1"));
 
