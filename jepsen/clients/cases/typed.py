@@ -15,6 +15,8 @@ from anabranch import Event, event
 from pydantic import AliasChoices, AliasPath, Field, Json, JsonValue, PrivateAttr, SecretStr, computed_field, create_model
 
 LONG = Decimal("1234567890123456789.10")
+ID = 1234567890123456789
+AMOUNT = "1.234567890123456789"
 
 
 def stored(type: str, payload: bytes) -> Event:
@@ -136,6 +138,32 @@ class TypedEvents(unittest.TestCase):
         self.assertIs(type(stored("Sold", b'{"x":1.50}').decode(model(Any)).x), float)
         mixed = create_model("Sold", x=(Decimal, ...), y=(JsonValue, ...))
         self.assertEqual(dict(stored("Sold", b'{"x":"1.5","y":1e-7}').decode(mixed)), {"x": Decimal("1.5"), "y": 1e-7})
+
+    def test_json_gives_a_decimal_only_where_a_float_would_round(self) -> None:
+        for digits in ["0.1", "4.99", "1e3", "50.00", "-0.0", "0.30000000000000004", "5e-324", "1.50000000000000000000"]:
+            self.assertEqual(repr(stored("Sold", digits.encode()).json()), repr(float(digits)))
+        for digits in [AMOUNT, f"{ID}.0", "9.999999999999999999", "9007199254740993.0", "1e400", "-1E-400", "4e-324"]:
+            with self.subTest(digits):
+                self.assertEqual(repr(stored("Sold", digits.encode()).json()), repr(Decimal(digits)))
+        payload = f'{{"id":{ID},"amounts":[{AMOUNT},4.99]}}'.encode()
+        self.assertEqual(event("show-2", "Sold", stored("Sold", payload).json()).payload, payload)
+
+    def test_a_field_that_would_round_is_refused(self) -> None:
+        for kind, number in [
+            (plain(float), AMOUNT), (plain(float), ID), (model(float), AMOUNT), (model(float), ID), (model(float), 2**60),
+            (model(Any), AMOUNT), (model(dict), f'{{"y":[{AMOUNT}]}}'), (model(list[float]), f"[{AMOUNT},{float(AMOUNT)}]"),
+            (model(float), "1e400"),
+        ]:
+            with self.subTest(number), self.assertRaisesRegex(ValueError, "revision 0 of show-1.*`Decimal`"):
+                stored("Sold", f'{{"x":{number}}}'.encode()).decode(kind)
+
+    def test_a_long_number_that_is_kept_or_unread_is_not_refused(self) -> None:
+        for make in [plain, model]:
+            for hint, number, wanted in [
+                (int, ID, ID), (int, 2**60, 2**60), (Any, ID, ID), (Decimal, AMOUNT, Decimal(AMOUNT)),
+                (float, "0.30000000000000004", 0.1 + 0.2), (float, float(AMOUNT), float(AMOUNT)),
+            ]:
+                self.assertEqual(stored("Sold", f'{{"x":{number},"unread":{AMOUNT}}}'.encode()).decode(make(hint)).x, wanted)
 
     def test_a_value_that_would_not_come_back_is_refused(self) -> None:
         now = datetime.now(timezone.utc)

@@ -2,7 +2,7 @@
 import sys
 from decimal import Decimal
 
-from anabranch import Client, NewEvent
+from anabranch import Client, NewEvent, event
 
 client = Client([sys.argv[1]])
 fields = {"sum": "pn-counter", "note": "lww-register"}
@@ -11,7 +11,18 @@ paid = NewEvent("till-1", "Paid", rb'{"n":-1234567890123456.01,"note":"\"1.5"}')
 client.append([NewEvent("wage-1", "Paid"), paid, paid])
 for each in [client.aggregate("till-1"), next(client.watch("till-1")), next(client.query("till"))]:
     assert each.exact == {"sum": Decimal("-2469135780246912.02"), "note": '"1.5'}, each.exact
-    assert each.value["sum"] == -2469135780246912.0
+    assert each.value == each.exact, each.value
 assert len(list(client.query("till", [("sum", "EQUAL", each.exact["sum"])]))) == 1
+
+ID, AMOUNT = 1234567890123456789, Decimal("1.234567890123456789")
+order = {"id": ID, "amount": AMOUNT, "price": 4.99}
+client.append([event("sale-1", "Placed", order)])
+client.append([event("sale-1", "Copied", next(client.read("sale-1")).json())])
+assert [each.payload for each in client.read("sale-1")] == 2 * [b'{"id":%d,"amount":%b,"price":4.99}' % (ID, str(AMOUNT).encode())]
+client.define({"category": "slip", "version": 1, "fields": dict.fromkeys(order, "lww-register")})
+client.operate("slip-1", [{"field": field, "do": "set", "value": value} for field, value in order.items()])
+assert [each.value for each in client.query("slip", [("id", "EQUAL", ID), ("amount", "EQUAL", AMOUNT)])] == [order]
+assert [each.value for each in client.changes("slip", wait=30).aggregates] == [order]
+
 client.save("tills", next(batch for batch in client.follow(category="till") if batch.caught_up).cursor)
 client.close()

@@ -1,6 +1,5 @@
 """The client and its calls."""
 import copy
-import json
 import math
 import os
 import threading
@@ -458,7 +457,8 @@ class Client:
 
         A version under which stored operations or events would stop counting raises `Invalid`, unless `force` is set.
         """
-        request = aggregates_pb2.DefineRequest(definition=json.dumps(definition).encode(), force=force)
+        text = _json.dumps(definition, allow_nan=True)
+        request = aggregates_pb2.DefineRequest(definition=text.encode(), force=force)
         await self._calls.write_here(lambda node: node.aggregates.Define, request)
 
     @blocking
@@ -780,5 +780,5 @@ def _new_event(new: NewEvent) -> events_pb2.NewEvent:
 
 def _aggregate(wire: aggregates_pb2.Aggregate, token: bytes) -> Aggregate:
     text = wire.value.decode()
-    value = json.loads(text)
+    value = _json.loads(wire.value)
     return Aggregate(wire.stream, wire.version, value, wire.events, wire.bad_events, token, text, not wire.absent)

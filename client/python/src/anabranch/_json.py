@@ -12,6 +12,28 @@ from uuid import UUID
 from ._event_types import is_event_class
 
 
+def is_inexact(number: str) -> bool:
+    """Returns true if a float would print as another value. That is not so for 0.1, 1e3 or 50.00."""
+    printed = repr(float(number))
+    return printed != number and Decimal(printed) != Decimal(number)
+
+
+def _fraction(number: str) -> float | Decimal:
+    # A float keeps 15 digits, unless an exponent takes them out of its range.
+    if len(number) <= 16 and "e" not in number and "E" not in number:
+        return float(number)
+    return Decimal(number) if is_inexact(number) else float(number)
+
+
+# `json.loads` would make a decoder for each call.
+_DECODER = json.JSONDecoder(parse_float=_fraction)
+
+
+def loads(payload: bytes) -> Any:
+    """Parses JSON. A number that a float would change becomes a `Decimal`."""
+    return _DECODER.decode(payload.decode(json.detect_encoding(payload), "surrogatepass"))
+
+
 def dumps(data: object, *, allow_nan: bool = False) -> str:
     """Returns compact JSON. A `Decimal` becomes a number with all its digits."""
     # `json` can write such a number only as a string, whose quotes are then removed.

@@ -1,14 +1,19 @@
-"""The check, before a write, that a typed event will be read as it was written."""
+"""The checks that a typed event is read as it was written."""
 import dataclasses
+import json
+import re
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from decimal import Decimal
 from typing import Any
 
-from . import _decoding
+from . import _decoding, _json
 from ._event_types import is_event_class, is_model
 
 _REMEDY = "Correct the value or the class. To write without this check, give `event` a type and a dict"
+# Only a number with 16 digits, or with 3 in its exponent, can change. A match within a string costs only time.
+_LONG = re.compile(rb"[0-9](?:[0-9.]{15}|[eE][-+]?[0-9]{3,}(?![^\s,\]}]))")
 
 
 def check(value: object, payload: bytes) -> None:
@@ -23,6 +28,33 @@ def check(value: object, payload: bytes) -> None:
         raise ValueError(f"{name} could not read its own payload: {error}\n{_REMEDY}") from error
     for difference in _differences(name, value, read):
         raise ValueError(f"{difference}. {_REMEDY}")
+
+
+def check_digits(value: object, payload: bytes) -> None:
+    """Raises `ValueError` if `value`, which was read from `payload`, has one of its numbers in rounded form."""
+    if not _LONG.search(payload):
+        return
+    written: list[str] = []
+    json.loads(payload, parse_float=written.append, parse_int=written.append)
+    inexact = [each for each in written if _json.is_inexact(each)]
+    if not inexact:
+        return
+    # An integer may equal a float and still have every digit. The payload may also have the rounded number itself.
+    kept = set(map(Decimal, inexact))
+    unexplained = Counter(each for each in _numbers(value) if isinstance(each, float) or each not in kept)
+    unexplained.subtract(float(each) for each in written if not _json.is_inexact(each))
+    if any(unexplained[float(each)] > 0 for each in inexact):
+        raise ValueError("a float would round one of its numbers; declare that field as `Decimal`, or call `json()`")
+
+
+def _numbers(value: Any) -> Iterator[float]:
+    if isinstance(value, int | float):
+        yield value
+    elif is_event_class(type(value)):
+        yield from _numbers(_fields(value))
+    elif isinstance(value, Mapping | list | tuple | set | frozenset | deque):
+        for each in value.values() if isinstance(value, Mapping) else value:
+            yield from _numbers(each)
 
 
 def _differences(place: str, written: Any, read: Any) -> Iterator[str]:

@@ -152,9 +152,12 @@ class Event(Lazy):
         return Placeholder(json.loads(self.payload)["type"], self.metadata["$withheld"].split(","))
 
     def json(self, *, exact: bool = False) -> Any:
-        """Parses the payload as JSON. With `exact`, fractions are `Decimal`s. Raises `Withheld` for a placeholder."""
+        """Parses the payload as JSON. Raises `Withheld` for a placeholder.
+
+        A fraction that a float would round is a `Decimal`. With `exact`, every fraction is one.
+        """
         self._check_held()
-        return json.loads(self.payload, parse_float=Decimal if exact else None)
+        return json.loads(self.payload, parse_float=Decimal) if exact else _json.loads(self.payload)
 
     @overload
     def decode(self, *classes: "builtins.type[T]") -> T | None: ...
@@ -165,6 +168,7 @@ class Event(Lazy):
 
         `classes` are dataclasses, Pydantic models or unions of those. Raises `Withheld` for a placeholder,
         `ValueError` if the payload does not fit or is forgotten, and `TypeError` if two classes read the type.
+        A number does not fit a field that would round it.
         """
         kind = _event_types.class_for(self.type, classes)
         self._check_held()
@@ -174,7 +178,9 @@ class Event(Lazy):
         if self.is_forgotten:
             raise ValueError(f"{place}: its payload is forgotten; check `is_forgotten` first")
         try:
-            return _decoding.load(kind, self.payload)
+            value = _decoding.load(kind, self.payload)
+            _round_trip.check_digits(value, self.payload)
+            return value
         except ValueError as error:
             raise ValueError(f"{place}: {error}") from error
 
@@ -263,7 +269,7 @@ class Aggregate:
     version: int
     """Version of the definition."""
     value: dict[str, Any]
-    """Fractions are rounded to floats; `exact` has every digit."""
+    """A fraction that a float would round is a `Decimal`. In `exact`, every fraction is one."""
     events: int
     bad_events: int
     """Events that the definition does not fit."""
@@ -276,7 +282,7 @@ class Aggregate:
     @property
     def exact(self) -> dict[str, Any]:
         """The value, with a `Decimal` in place of each float."""
-        return dict(json.loads(self._text or json.dumps(self.value), parse_float=Decimal))
+        return dict(json.loads(self._text or _json.dumps(self.value, allow_nan=True), parse_float=Decimal))
 
 
 @dataclass(frozen=True)
