@@ -1,4 +1,5 @@
 // Checks of arguments. JavaScript has no compiler to catch a slip, and protobuf drops or converts what does not fit.
+import { randomUUID } from "node:crypto";
 import { inspect, types } from "node:util";
 import type {
   AppendOptions, ClientOptions, Condition, ConsumeOptions, CursorReadOptions, Dot, Event, EventQuery, FollowOptions,
@@ -158,6 +159,7 @@ const event: Fields<Event> = {
   region: text, unixMs: count, revision: count, position: count, json: callable, dot, outcome: text,
   isForgotten: flag, withheld: object,
 };
+export const jsonOptions = shape({ exact: flag });
 export const eventOptions = shape({ ...event, subject: text });
 export const events = each(array, shape<Event>(event, ["stream", "type"]));
 
@@ -165,14 +167,18 @@ const losses = [types.isPromise, types.isMap, types.isSet, types.isAnyArrayBuffe
 const jsonValue = is("a JSON value", (value) =>
   typeof value === "number" ? Number.isFinite(value) : typeof value !== "object" || !losses.some((fits) => fits(value)));
 
-/** Returns the JSON text. Refuses the values that `JSON.stringify` would turn into `{}` or `null`. */
+/** Returns the JSON text, with a `bigint` as a number. Refuses the values that `JSON.stringify` would turn into `{}` or `null`. */
 export function json(name: string, whole: unknown): string {
-  return JSON.stringify(whole, function (this: Record<string, unknown>, key: string, value: unknown) {
+  // `JSON.stringify` can write such a number only as a string, whose quotes are then removed.
+  let mark = "";
+  const written = JSON.stringify(whole, function (this: Record<string, unknown>, key: string, value: unknown) {
     if (typeof value === "string" || Number.isFinite(value) || Array.isArray(value)) return value;
+    if (typeof value === "bigint") return `${(mark ||= randomUUID())}${value}`;
     const place = key ? `"${key}" in ${name}` : name;
     // `value` is the result of `toJSON`.
     if (value === null && types.isDate(this[key])) throw new TypeError(`${place} is an invalid Date; pass a valid one, or null`);
     jsonValue(place, value);
     return value;
   });
+  return mark ? written.replace(new RegExp(`"${mark}([^"]*)"`, "g"), "$1") : written;
 }

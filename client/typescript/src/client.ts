@@ -14,6 +14,7 @@ import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
 import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
 import { Health } from "./health.js";
 import { Member } from "./member.js";
+import { parseExact, parseValue } from "./numbers.js";
 import { dependsOnState } from "./operations.js";
 import { TAG_PREFIX, toEvent } from "./recorded.js";
 import { connect } from "./regions.js";
@@ -623,9 +624,7 @@ function toRequest({ stream, category, query, types, order, upcast, withConflict
 function toAggregate(wire: Aggregate__Output, token: Buffer): ExactAggregate {
   const { stream, version, value, events, badEvents, absent } = wire;
   const text = value.toString();
-  const quoted = (part: string) => (part.startsWith('"') ? part : `"${part}"`);
-  const get = () => JSON.parse(text.replace(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g, quoted));
-  const rounded = { stream, version, value: JSON.parse(text), events, badEvents, exists: !absent, token };
+  const aggregate = { stream, version, value: parseValue(text, stream), events, badEvents, exists: !absent, token };
   // It is not enumerable, so that printing and comparing an aggregate show its value once.
-  return Object.defineProperty(rounded, "exact", { get }) as typeof rounded & ExactAggregate;
+  return Object.defineProperty(aggregate, "exact", { get: () => parseExact(text) }) as typeof aggregate & ExactAggregate;
 }

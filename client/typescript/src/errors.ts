@@ -116,5 +116,10 @@ export class RetryAfter extends Error {
   }
 }
 
+/** JavaScript would round a stored number. `json({ exact: true })` and an aggregate's `exact` have every digit. */
+export class InexactNumber extends RangeError {
+  override name = "InexactNumber";
+}
+
 /** A projection has not caught up with a session in time. */
 export class Behind extends AnabranchError {}

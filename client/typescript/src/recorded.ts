@@ -1,5 +1,7 @@
 // Decodes `RecordedEvent` of events.proto. The general decoder would take most of the time of a read.
-import { Withheld } from "./errors.js";
+import * as check from "./checks.js";
+import { InexactNumber, Withheld } from "./errors.js";
+import { hasInexact, parseExact } from "./numbers.js";
 import type { Dot, Event, Standing } from "./types.js";
 import { Reader } from "./wire.js";
 
@@ -39,7 +41,7 @@ export function toEvent(bytes: Buffer): Event {
   }
   position = globalPosition ?? position;
   if (tags.length > 1) tags.sort();
-  const json = parser(payload);
+  const json = parser(payload, stream, revision);
   const event: Event = { stream, type, payload, metadata, id, region: dot.region, unixMs, revision, position, dot, json, tags };
   if (standing !== undefined) event.outcome = STANDINGS[standing];
   if ("$forgotten" in metadata) event.isForgotten = true;
@@ -47,8 +49,16 @@ export function toEvent(bytes: Buffer): Event {
   return event;
 }
 
-function parser(payload: Buffer): () => unknown {
-  return () => JSON.parse(payload.toString());
+function parser(payload: Buffer, stream: string, revision: number): Event["json"] {
+  return (options) => {
+    const text = payload.toString();
+    if (options != null) check.jsonOptions("options", options);
+    if (options?.exact) return parseExact(text);
+    const data = JSON.parse(text);
+    if (!hasInexact(text)) return data;
+    const remedy = "read it with `json({ exact: true })`, or copy the event's `payload`";
+    throw new InexactNumber(`JavaScript would round a number at revision ${revision} of ${stream}; ${remedy}`);
+  };
 }
 
 function readDot(reader: Reader, dot: Dot): void {

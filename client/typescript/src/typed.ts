@@ -1,5 +1,6 @@
 // Events as the members of a discriminated union.
 import * as check from "./checks.js";
+import { hasInexact, parseMixed } from "./numbers.js";
 import { event, type Event, type NewEvent } from "./types.js";
 
 /** Functions that turn the JSON of a payload into its data, by type of event. Zod's `schema.parse` is one. */
@@ -32,7 +33,7 @@ export class EventTypes<P extends Parsers> {
   ): NewEvent {
     this.checkType("type", type);
     const made = event(stream, type, data, more);
-    const place = difference("data", data, this.parsers[type](parse(made.payload!)));
+    const place = difference("data", data, this.parsers[type](parseMixed(textOf(made.payload!))));
     if (place) {
       const remedy = "Correct the value or the parser. To write without this check, use the function `event`";
       throw new TypeError(`${type}: ${place} would be read as another value. ${remedy}`);
@@ -50,10 +51,12 @@ export class EventTypes<P extends Parsers> {
     if (!Object.hasOwn(this.parsers, type)) return undefined;
     const place = `${read.type} at revision ${read.revision} of ${read.stream}`;
     if (read.isForgotten) throw new TypeError(`${place}: its payload is forgotten; check \`isForgotten\` first`);
+    const text = textOf(read.payload);
     try {
-      return { type, data: this.parsers[type](parse(read.payload)) } as Decoded<P>;
+      return { type, data: this.parsers[type](parseMixed(text)) } as Decoded<P>;
     } catch (cause) {
-      throw new TypeError(`${place}: ${cause}`, { cause });
+      const remedy = "\nA number that JavaScript would round reaches the parser as a string; let the parser take one";
+      throw new TypeError(`${place}: ${cause}${hasInexact(text) ? remedy : ""}`, { cause });
     }
   }
 
@@ -73,9 +76,6 @@ function difference(place: string, written: any, read: any): string | undefined 
   return keys.map((key) => difference(`${place}.${key}`, written[key], read[key])).find(Boolean);
 }
 
-/** Parses JSON. A number that a double would round becomes a string. */
-function parse(payload: Uint8Array): unknown {
-  const digits = (number: string) => number.replace(/[eE].*|\D/g, "").replace(/^0+/, "").replace(/(?<!0)0+$/, "");
-  const exact = (part: string) => (part.startsWith('"') || digits(part) === digits(`${Number(part)}`) ? part : `"${part}"`);
-  return JSON.parse(Buffer.from(payload).toString().replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, exact) || "{}");
+function textOf(payload: Uint8Array): string {
+  return Buffer.from(payload).toString() || "{}";
 }

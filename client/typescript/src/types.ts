@@ -150,7 +150,7 @@ export interface NewEvent {
   tags?: string[];
 }
 
-/** Returns an event with `data` as its JSON payload. `Client.forget(subject)` erases that payload. */
+/** Returns an event with `data` as its JSON payload. A `bigint` becomes a number. `Client.forget(subject)` erases the payload. */
 export function event(
   stream: string, type: string, data: unknown,
   more?: Pick<NewEvent, "id" | "metadata" | "tags"> & { subject?: string },
@@ -226,8 +226,11 @@ export interface Event extends Required<Omit<NewEvent, "tags">> {
   isForgotten?: boolean;
   /** Set if the event is a placeholder. */
   withheld?: Placeholder;
-  /** Parses the payload as JSON. Throws `Withheld` if the event is a placeholder. */
-  json(): unknown;
+  /**
+   * Parses the payload as JSON. Throws `InexactNumber` if JavaScript would round a number, and `Withheld` if the event
+   * is a placeholder. With `exact`, each number is a string that has every digit.
+   */
+  json(options?: { exact?: boolean }): unknown;
 }
 
 /** Next events of a subscription. About once a second, an idle subscription gets a batch without events. */
@@ -313,7 +316,7 @@ export interface Aggregate {
   stream: string;
   /** Version of the definition. */
   version: number;
-  /** Fields, with numbers rounded to doubles. */
+  /** Fields. Reading a number that JavaScript would round throws `InexactNumber`. */
   value: Record<string, unknown>;
   events: number;
   /** Events that the definition does not fit. */

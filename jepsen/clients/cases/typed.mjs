@@ -51,6 +51,16 @@ test("harmless differences are not refused", () => {
   ]) holding(schema).event("show-1", "Sold", { x });
 });
 
+test("a long number keeps its digits, or the error says how", () => {
+  const made = holding(z.coerce.bigint()).event("show-1", "Sold", { x: 1234567890123456789n });
+  assert.equal(`${made.payload}`, '{"x":1234567890123456789}');
+  for (const x of ["1234567890123456789", "1.234567890123456789", "1e400", "-1E-400"]) {
+    const sold = stored("Sold", `{"x":${x}}`);
+    assert.equal(holding(z.string()).decode(sold)?.data.x, x);
+    assert.throws(() => holding(z.number()).decode(sold), /reaches the parser as a string/);
+  }
+});
+
 test("a type has former names", () => {
   const parsers = { Billed: z.object({ x: z.number() }).parse, Paid: z.object({}).parse };
   const types = new EventTypes(parsers, { formerly: { Billed: ["Charged"] } });
