@@ -28,7 +28,7 @@ type Aggregate struct {
 	Token []byte
 }
 
-// Decode parses the value into v. A number that goes into an interface value becomes a [json.Number].
+// Decode parses the value into v. It treats numbers as [Event.Decode] does.
 func (a Aggregate) Decode(v any) error {
 	if err := decodeJSON(a.Value, v); err != nil {
 		return fmt.Errorf("anabranch: decode the aggregate of %s: %w", a.Stream, err)

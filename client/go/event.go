@@ -78,7 +78,8 @@ func (e Event) Tags() []string {
 }
 
 // Decode parses the JSON payload into v. A number that goes into an interface value becomes a [json.Number], so it
-// keeps every digit. Decode fails if the payload is withheld from the region, or if its subject is forgotten.
+// keeps every digit. Decode fails if a float would round a number of more than 15 digits, if the payload is withheld
+// from the region, or if its subject is forgotten.
 func (e Event) Decode(v any) error {
 	if holders, ok := e.Metadata["$withheld"]; ok && e.Type == "$withheld" {
 		return fmt.Errorf("anabranch: this region does not hold the payloads of %s; ask one of their holders: %s", e.Stream, holders)
@@ -153,5 +154,5 @@ func decodeJSON(text []byte, v any) error {
 	if _, err := decoder.Token(); err != io.EOF {
 		return errors.New("there is more after the JSON value")
 	}
-	return nil
+	return checkDigits(text, v)
 }
