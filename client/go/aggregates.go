@@ -22,7 +22,8 @@ type Aggregate struct {
 	Value json.RawMessage
 	// Exists is false if the stream has no events, or only deleted ones.
 	Exists bool
-	// Events is the number of events that the value includes. BadEvents of them do not fit the definition.
+	// Events is the number of events that the value includes. BadEvents of them do not fit the definition:
+	// those of merged fields or of ordered fields, whichever are more.
 	Events, BadEvents uint64
 	// Token covers those events. It is for [PrepareOptions.Observed].
 	Token []byte
@@ -197,8 +198,10 @@ func queryRequest(category string, where []Where, o AggregateOptions) (*pb.Query
 }
 
 func aggregateOf(wire *pb.Aggregate, token []byte) Aggregate {
+	// One event can be in both counts, so their sum could exceed the number of events.
+	badEvents := max(wire.BadEvents, wire.GetOrdered().GetTentativeBadEvents())
 	return Aggregate{
 		Stream: wire.Stream, Version: wire.Version, Value: bytes.Clone(wire.Value), Exists: !wire.Absent,
-		Events: wire.Events, BadEvents: wire.BadEvents, Token: token,
+		Events: wire.Events, BadEvents: badEvents, Token: token,
 	}
 }

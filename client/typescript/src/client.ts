@@ -622,7 +622,9 @@ function toRequest({ stream, category, query, types, order, upcast, withConflict
 }
 
 function toAggregate(wire: Aggregate__Output, token: Buffer): ExactAggregate {
-  const { stream, version, value, events, badEvents, absent } = wire;
+  const { stream, version, value, events, absent } = wire;
+  // One event can be in both counts, so their sum could exceed the number of events.
+  const badEvents = Math.max(wire.badEvents, wire.ordered?.tentativeBadEvents ?? 0);
   const text = value.toString();
   const aggregate = { stream, version, value: parseValue(text, stream), events, badEvents, exists: !absent, token };
   // It is not enumerable, so that printing and comparing an aggregate show its value once.

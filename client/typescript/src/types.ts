@@ -319,7 +319,7 @@ export interface Aggregate {
   /** Fields. Reading a number that JavaScript would round throws `InexactNumber`. */
   value: Record<string, unknown>;
   events: number;
-  /** Events that the definition does not fit. */
+  /** Events that the definition does not fit: those of merged fields or of ordered fields, whichever are more. */
   badEvents: number;
   /** False if the stream has no events, or only deleted ones. */
   exists?: boolean;

@@ -52,5 +52,12 @@ await client.consume("debts", ({ event, attempt }) => {
 }, stop.signal);
 assert.deepEqual(handled, [[2, `${id}`]]);
 
+const purse = { fields: { balance: "ordered from 0", sum: "pn-counter" }, on: { Paid: ["balance += $.n", "sum += $.m"] } };
+await client.define({ category: "purse", version: 1, ...purse, bad_events: "skip" });
+for (const [stream, data] of Object.entries({ "purse-1": { n: "50.00", m: 1 }, "purse-2": { n: 1 }, "purse-3": {} })) {
+  await client.append([event(stream, "Paid", data), event(stream, "Paid", { n: 1, m: 1 })]);
+  assert.equal((await client.aggregate(stream)).badEvents, 1, stream);
+}
+
 await client.save("tills", (await first(client.follow({ category: "till" }), (batch) => batch.caughtUp)).cursor);
 client.close();

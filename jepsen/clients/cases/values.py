@@ -24,5 +24,11 @@ client.operate("slip-1", [{"field": field, "do": "set", "value": value} for fiel
 assert [each.value for each in client.query("slip", [("id", "EQUAL", ID), ("amount", "EQUAL", AMOUNT)])] == [order]
 assert [each.value for each in client.changes("slip", wait=30).aggregates] == [order]
 
+fields, on = {"balance": "ordered from 0", "sum": "pn-counter"}, {"Paid": ["balance += $.n", "sum += $.m"]}
+client.define({"category": "purse", "version": 1, "fields": fields, "on": on, "bad_events": "skip"})
+for stream, data in [("purse-1", {"n": "50.00", "m": 1}), ("purse-2", {"n": 1}), ("purse-3", {})]:
+    client.append([event(stream, "Paid", data), event(stream, "Paid", {"n": 1, "m": 1})])
+    assert client.aggregate(stream).bad_events == 1, stream
+
 client.save("tills", next(batch for batch in client.follow(category="till") if batch.caught_up).cursor)
 client.close()

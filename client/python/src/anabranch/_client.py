@@ -781,4 +781,6 @@ def _new_event(new: NewEvent) -> events_pb2.NewEvent:
 def _aggregate(wire: aggregates_pb2.Aggregate, token: bytes) -> Aggregate:
     text = wire.value.decode()
     value = _json.loads(wire.value)
-    return Aggregate(wire.stream, wire.version, value, wire.events, wire.bad_events, token, text, not wire.absent)
+    # One event can be in both counts, so their sum could exceed the number of events.
+    bad_events = max(wire.bad_events, wire.ordered.tentative_bad_events)
+    return Aggregate(wire.stream, wire.version, value, wire.events, bad_events, token, text, not wire.absent)

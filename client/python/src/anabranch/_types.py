@@ -272,7 +272,7 @@ class Aggregate:
     """A fraction that a float would round is a `Decimal`. In `exact`, every fraction is one."""
     events: int
     bad_events: int
-    """Events that the definition does not fit."""
+    """Events that the definition does not fit: those of merged fields or of ordered fields, whichever are more."""
     token: bytes = field(compare=False)
     """Events that the value includes, for `observed` of `Client.prepare`."""
     _text: str = field(default="", compare=False, repr=False)

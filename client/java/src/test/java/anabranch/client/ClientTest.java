@@ -178,6 +178,15 @@ class ClientTest {
         assertThrows(IllegalArgumentException.class, builder::build);
     }
 
+    @Test
+    void countsTheBadEventsOfOrderedFields() {
+        var wire = anabranch.v1.Aggregate.newBuilder();
+        wire.getOrderedBuilder().setTentativeBadEvents(1);
+        assertEquals(1, Aggregate.of(wire.build(), ByteString.EMPTY).badEvents());
+        assertEquals(1, Aggregate.of(wire.setBadEvents(1).build(), ByteString.EMPTY).badEvents());
+        assertEquals(1, Aggregate.of(wire.clearOrdered().build(), ByteString.EMPTY).badEvents());
+    }
+
     /** Starts an append that is shared, because one has succeeded and enough others wait. */
     private CompletableFuture<Appended> sharedAppend() throws InterruptedException {
         var first = client.appendAsync(EVENT);
