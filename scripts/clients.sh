@@ -88,7 +88,7 @@ check_typescript() {
 }
 
 # All mostly wait, so they run at the same time.
-python3 "$suite/run.py" --port 21210 --without wrong-arguments -- "$ANABRANCH_EXAMPLES/conformance_adapter" >rust.log 2>&1 &
+python3 "$suite/run.py" --port 21210 --without mixed-endpoints,wrong-arguments -- "$ANABRANCH_EXAMPLES/conformance_adapter" >rust.log 2>&1 &
 rust=$!
 check_python >python.log 2>&1 &
 python=$!

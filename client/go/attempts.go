@@ -134,6 +134,11 @@ func (a *attempts) try(ctx context.Context, send func(context.Context) *failure)
 	ctx, cancel := context.WithTimeout(ctx, a.limit)
 	defer cancel()
 	defer a.watch(cancel)()
+	if a.writes && len(a.region.nodes) > 1 {
+		if f := a.region.check(ctx, a.node); f != nil {
+			return f
+		}
+	}
 	return send(ctx)
 }
 

@@ -18,6 +18,7 @@ import (
 type mock struct {
 	pb.UnimplementedEventsServer
 	pb.UnimplementedGroupsServer
+	pb.UnimplementedClusterServer
 	append     func(context.Context, *pb.AppendRequest) (*pb.AppendResponse, error)
 	appendMany func(pb.Events_AppendManyServer) error
 	read       func(*pb.ReadRequest, pb.Events_ReadServer) error
@@ -41,6 +42,10 @@ func (m *mock) Settle(_ context.Context, r *pb.SettleRequest) (*pb.SettleRespons
 	return m.settle(r)
 }
 
+func (m *mock) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
+	return &pb.StatusResponse{Region: "eu"}, nil
+}
+
 // connect returns a client of one region with these nodes.
 func connect(t *testing.T, nodes ...*mock) *Client {
 	t.Helper()
@@ -53,6 +58,7 @@ func connect(t *testing.T, nodes ...*mock) *Client {
 		server := grpc.NewServer()
 		pb.RegisterEventsServer(server, node)
 		pb.RegisterGroupsServer(server, node)
+		pb.RegisterClusterServer(server, node)
 		go server.Serve(listener)
 		t.Cleanup(server.Stop)
 		config.Endpoints = append(config.Endpoints, "http://"+listener.Addr().String())

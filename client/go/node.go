@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -22,6 +23,8 @@ type node struct {
 	// hasFallbacks makes a removed region refuse calls, because it would show lost events and no new ones.
 	hasFallbacks bool
 	sharing      sharing
+	// region is the node's own answer, once it was asked.
+	region atomic.Pointer[string]
 }
 
 func dial(endpoint string, config *Config) (*node, error) {

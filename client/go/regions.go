@@ -7,6 +7,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"google.golang.org/grpc/codes"
+
+	pb "anabranch.example/anabranch/anabranchv1"
 )
 
 // checkEvery is the time between two checks of the own region, and so the most that it is behind when a client returns.
@@ -18,10 +22,34 @@ type region struct {
 	endpoints []string
 	nodes     []*node
 	current   atomic.Pointer[node]
+	// named is the first region that one of the nodes has named. Only its nodes get writes.
+	named atomic.Pointer[string]
 
 	probing  sync.Mutex
 	probedAt time.Time
 	wasAlive bool
+}
+
+// check keeps a write from a node of another region. A node is asked before its first write, as it may be gone later.
+func (r *region) check(ctx context.Context, n *node) *failure {
+	if n.region.Load() == nil {
+		var state pb.StatusResponse
+		if f := n.invoke(ctx, pb.Cluster_Status_FullMethodName, &pb.StatusRequest{}, &state); f != nil {
+			f.isUnsent = f.isUnsent || !f.isRefusal()
+			return f
+		}
+		r.named.CompareAndSwap(nil, &state.Region)
+		n.region.Store(&state.Region)
+	}
+	first, own := *r.named.Load(), *n.region.Load()
+	if own == first {
+		return nil
+	}
+	r.current.CompareAndSwap(n, after(r.nodes, n))
+	problem := fmt.Sprintf("the endpoints lead to the regions %s and %s, so a retry could write twice; "+
+		"name nodes of one region, and put the others into Config.Fallbacks", first, own)
+	reason := &pb.Refusal_Invalid_{Invalid: &pb.Refusal_Invalid{Field: "endpoints", Problem: problem}}
+	return &failure{code: codes.InvalidArgument, message: problem, refusal: &pb.Refusal{Reason: reason}}
 }
 
 // route says where calls begin: those that may move in present, and all others in own.

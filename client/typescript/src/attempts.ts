@@ -17,7 +17,7 @@ import { mayWaitForAnotherRegion } from "./health.js";
 import type { Nodes } from "./nodes.js";
 import { toOperate } from "./operations.js";
 import type { Regions } from "./regions.js";
-import { type Method, type OnStart, refusalOf, unary } from "./rpc.js";
+import { Cluster, type Method, type OnStart, refusalOf, unary } from "./rpc.js";
 import type { RetryKey } from "./types.js";
 
 /** Codes that mean a refusal even without details. A proxy can send the others after the node has written. */
@@ -73,6 +73,8 @@ export class Attempts {
   private began?: Nodes;
   /** True if no node of the region has answered during the last attempt. */
   private isSilent = false;
+  /** True if the last attempt has only asked for the node's region. */
+  private isChecking = false;
   /** True if the client has been in a fallback region together with this call. */
   private hasMovedAlong = false;
   /** Time limit of the last attempt, unless it was a stream. */
@@ -171,7 +173,7 @@ export class Attempts {
     if (refusal.forgotten) throw new Forgotten(details);
     if (refusal.invalid?.withheld) return this.excluded(new Withheld(details, refusal));
     if (refusal.unknown || refusal.regionsShort || (!reason && !REFUSING.includes(code))) {
-      if (this.policy.writes && !neverSent && !this.inDoubt) {
+      if (this.policy.writes && !neverSent && !this.isChecking && !this.inDoubt) {
         this.inDoubt = true;
         this.key &&= { ...this.key, endpoints: this.region.endpoints };
       }
@@ -196,7 +198,7 @@ export class Attempts {
   async moveOn(failure: Unavailable, { hopeless = false } = {}): Promise<void> {
     const { overload, notCaughtUp, notLeader, reason = "" } = failure.refusal;
     const nodes = this.region.all;
-    this.node = this.region.current = nodes[(nodes.indexOf(this.node) + 1) % nodes.length];
+    this.nextNode();
     this.failures += 1;
     this.hopelessInRow = hopeless ? this.hopelessInRow + 1 : 0;
     if (notCaughtUp) this.behind = failure;
@@ -213,8 +215,37 @@ export class Attempts {
     await this.wait(Math.max(backoff, overload?.retryAfterMs ?? 0), this.failure);
   }
 
-  private attempt<A>(limitMs: number, start: (onStart: OnStart) => Promise<A>): Promise<A> {
+  private nextNode(): void {
+    const nodes = this.region.all;
+    this.node = this.region.current = nodes[(nodes.indexOf(this.node) + 1) % nodes.length];
+  }
+
+  /** Asks a node for its region. That comes before its first write, because the node may be gone when a retry is due. */
+  private async askRegion(limitMs: number): Promise<void> {
+    let call: { cancel(): void } | undefined;
+    const status = unary(this.node, Cluster.Status, {}, limitMs, undefined, (started) => (call = started));
+    this.isChecking = true;
+    this.region.named.set(this.node, (await this.watching(status, call)).region);
+  }
+
+  /** Keeps a write from a node of another region. */
+  private checkRegion(): void {
+    const [first] = this.region.named.values();
+    const region = this.region.named.get(this.node);
+    if (region === first) return;
+    this.nextNode();
+    const problem = `the endpoints lead to the regions ${first} and ${region}, so a retry could write twice; ` +
+      "name nodes of one region, and put the others into `fallbackRegions`";
+    throw new Invalid(problem, { reason: "invalid", invalid: { field: "endpoints", problem, limit: 0, actual: 0, withheld: null } });
+  }
+
+  private async attempt<A>(limitMs: number, start: (onStart: OnStart) => Promise<A>): Promise<A> {
     this.limitMs = limitMs;
+    if (this.policy.writes && this.region.all.length > 1) {
+      if (!this.region.named.has(this.node)) await this.askRegion(limitMs);
+      this.isChecking = false;
+      this.checkRegion();
+    }
     let call: { cancel(): void } | undefined;
     const answer = start((started) => (call = started));
     // A write without an answer gains nothing from an early end, unless it may move or should fail fast.

@@ -57,6 +57,8 @@ export class Nodes {
   readonly reads = new Set<{ cancel(): void }>();
   readonly watchdog: Watchdog;
   readonly appenders: Map<Node, Appenders>;
+  /** Region that each node has named, in the order of their answers. Only the first one gets writes. */
+  readonly named = new Map<Node, string>();
   current: Node;
 
   constructor(readonly name: string, endpoints: string[], options: ClientOptions, patienceMs: number) {

@@ -87,7 +87,7 @@ class ThreeRegions(Installation):
         # gRPC remembers a failed address across clients, so each case gets a new one.
         self.gate = Gate(self.regions.ports["eu"][0])
 
-    def connection(self, to: str = "eu", **options: Any) -> Connection:
+    def connection(self, to: str = "eu", mixed: bool = False, **options: Any) -> Connection:
         if self.dev:
             endpoints = dict(self.dev.endpoints)
         else:
@@ -97,6 +97,8 @@ class ThreeRegions(Installation):
             endpoints = {name: [f"http://127.0.0.1:{port}"] for name, port in ports.items()}
             options["routes"] = routes(self.regions.ports["eu"], [self.gate.port])
         own = endpoints.pop(to)
+        if mixed:
+            own = own + endpoints.pop("us")
         others = [{"region": name, "endpoints": each} for name, each in endpoints.items()]
         return [to, own], {"fallback_regions": others} | options
 

@@ -19,8 +19,8 @@ from case import Case, Failure
 from installations import BINARY, Installation, Secure, ThreeRegions
 
 FEATURES = [
-    "conflicts", "deletion", "dev-store", "forgetting", "homes", "residency", "retention", "savepoints", "transactions",
-    "wrong-arguments",
+    "conflicts", "deletion", "dev-store", "forgetting", "homes", "mixed-endpoints", "residency", "retention", "savepoints",
+    "transactions", "wrong-arguments",
 ]
 # Each table has its own installation, whose ports begin this far after the first port.
 TABLES = [("secure.json", Secure, 0), ("regions.json", ThreeRegions, 16)]

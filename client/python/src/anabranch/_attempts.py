@@ -29,6 +29,7 @@ from ._nodes import Node, Nodes
 from ._regions import Regions
 from ._types import RetryKey
 from ._waits import sleep, unary
+from .v1.cluster_pb2 import StatusRequest
 from .v1.events_pb2 import Refusal
 
 # Codes that mean a refusal even without details. A proxy can send the others after the node has written.
@@ -83,6 +84,7 @@ class Attempts:
         self.metadata = [FALLBACK] if len(regions.all) > 1 else []
         self.is_side_session = False  # true if other sessions share the region in which calls begin
         self._is_silent = False  # true if no node of the region has answered during the last attempt
+        self._is_checking = False  # true if the last attempt has only asked for the node's region
         self._has_moved_along = False  # true if the client has been in a fallback region together with this call
         self._limit: float | None = None  # time limit of the last attempt, unless it was a stream
         self._call: Any = None
@@ -132,12 +134,36 @@ class Attempts:
     async def send(self, method: Callable[[Node], Any], request: Any, limit: float, **options: Any) -> Any:
         """Makes one attempt of a call that has one answer."""
         self._limit = limit
+        self._is_checking = self._writes and len(self.region.all) > 1
+        if self._is_checking:
+            await self._check_region(limit)
+            self._is_checking = False
         if self.metadata:
             options["metadata"] = [*(options.get("metadata") or ()), *self.metadata]
         # A write without an answer gains nothing from an early end, unless it may move or should fail fast.
         may_end = self._is_watched() and (self.move_in_doubt or self.fails_fast or not self._writes)
         with self.watching():
             return await unary(method(self.node), request, self._note if may_end else None, timeout=limit, **options)
+
+    async def _check_region(self, limit: float) -> None:
+        """Keeps a write from a node of another region. A node is asked before its first write, as it may be gone later."""
+        node, named = self.node, self.region.named
+        if node.region is None:
+            with self.watching():
+                status = await unary(node.cluster.Status, StatusRequest(), self._note, timeout=limit)
+            named.append(status.region)
+            node.region = status.region
+        if node.region != named[0]:
+            self._next_node()
+            problem = (
+                f"the endpoints lead to the regions {named[0]} and {node.region}, so a retry could write twice; "
+                "name nodes of one region, and put the others into `fallback_regions`"
+            )
+            raise self.outcome(Invalid(problem, Refusal(invalid={"field": "endpoints", "problem": problem})))
+
+    def _next_node(self) -> None:
+        nodes = self.region.all
+        self.node = self.region.current = nodes[(nodes.index(self.node) + 1) % len(nodes)]
 
     def watching(self, call: Any = None) -> AbstractContextManager[None]:
         """Moves the client and cancels `call`, if the whole region is silent while the block waits."""
@@ -174,7 +200,7 @@ class Attempts:
             await self._excluded(Withheld(message, refusal))
             return
         if reason in ("unknown", "regions_short") or (reason is None and error.code() not in REFUSING):
-            if self._writes and not never_sent and not self.in_doubt:
+            if self._writes and not never_sent and not self._is_checking and not self.in_doubt:
                 self.in_doubt = True
                 self.key = self.key and replace(self.key, _endpoints=self.region.endpoints)
         elif error.code() not in (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED):
@@ -194,7 +220,7 @@ class Attempts:
     async def move_on(self, failure: Unavailable, *, hopeless: bool = False) -> None:
         """Chooses the next node and waits. Raises the error of the whole call if no time is left."""
         nodes = self.region.all
-        self.node = self.region.current = nodes[(nodes.index(self.node) + 1) % len(nodes)]
+        self._next_node()
         self._failures += 1
         self._hopeless_in_row = self._hopeless_in_row + 1 if hopeless else 0
         if failure.reason == "not_caught_up":

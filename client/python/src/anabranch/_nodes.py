@@ -70,6 +70,7 @@ class Node:
             vars(stub).update({name: LoggedIn(method, login) for name, method in vars(stub).items()})
         # It needs no log-in and no disk, so a busy node answers it too.
         self.health_check = self.channel.unary_unary("/grpc.health.v1.Health/Check")
+        self.region: str | None = None  # the node's own answer, once it was asked
 
 
 def system_roots() -> bytes | None:
@@ -106,6 +107,8 @@ class Nodes:
         self.endpoints = tuple(endpoints)
         self.all = [Node(endpoint, tls, login) for endpoint in endpoints]
         self.current = self.all[0]
+        # Regions that the nodes have named, in the order of their answers. Only the first one gets writes.
+        self.named: list[str] = []
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("connections cannot be pickled or copied; make a new Client, and pass it the session token")

@@ -1,7 +1,9 @@
 package anabranch.client;
 
+import anabranch.v1.ClusterGrpc;
 import anabranch.v1.Refusal;
 import anabranch.v1.Refusal.ReasonCase;
+import anabranch.v1.StatusRequest;
 import io.grpc.Status.Code;
 import java.util.EnumSet;
 import java.util.Set;
@@ -61,6 +63,8 @@ final class Attempts {
     private boolean hasMovedAlong;
     /** True if no node of the region has answered during the last attempt. */
     private volatile boolean isSilent;
+    /** True if the last attempt has only asked for the node's region. */
+    private volatile boolean isChecking;
     private long entered;
     private long deadline;
     private int failures;
@@ -101,6 +105,13 @@ final class Attempts {
     <A> CompletableFuture<A> repeat(Function<Node, CompletableFuture<A>> send) {
         CompletableFuture<A> result = Task.repeat(() -> {
             task.check();
+            if (writes && region.nodes.size() > 1) {
+                isChecking = node.region == null;
+                if (isChecking) {
+                    return askRegion();
+                }
+                region.check(node);
+            }
             return Task.either(watched(send.apply(node)), answer -> {
                 answered();
                 return answer;
@@ -109,6 +120,15 @@ final class Attempts {
         return result.exceptionally(thrown -> {
             throw outcome(Task.unchecked(thrown));
         });
+    }
+
+    /** Asks a node for its region, and gives null. That precedes its first write, as the node may be gone later. */
+    private <A> CompletableFuture<A> askRegion() {
+        var status = node.ask(ClusterGrpc.getStatusMethod(), StatusRequest.getDefaultInstance(), limit);
+        return Task.either(watched(status), answer -> {
+            region.note(node, answer.getRegion());
+            return null;
+        }, this::failed);
     }
 
     /** Returns the error of a call that ends with this one. */
@@ -160,7 +180,7 @@ final class Attempts {
                 regions.leave(asked, regions.after(asked));
             }
             // A write without an answer gains nothing from an early end, unless it may move or should fail fast.
-            if (writes ? isSilent && (movesInDoubt || failsFast) : !alive.contains(at)) {
+            if (writes && !isChecking ? isSilent && (movesInDoubt || failsFast) : !alive.contains(at)) {
                 answer.completeExceptionally(Failure.unanswered("the node in " + asked.name + " does not answer"));
             } else if (!isSilent) {
                 watch(answer, asked, at);
@@ -205,7 +225,7 @@ final class Attempts {
     }
 
     private void doubt() {
-        if (writes && doubted == null) {
+        if (writes && !isChecking && doubted == null) {
             doubted = region;
         }
     }

@@ -36,6 +36,8 @@ final class Node {
             .build();
 
     final SharedAppends appends;
+    /** The node's own answer, or null before it was asked. */
+    volatile String region;
     private final ManagedChannel channel;
     private final CallCredentials login;
     private final boolean hasFallbacks;
