@@ -51,7 +51,7 @@ pub struct Aggregate {
     pub value: Map<String, Json>,
     /// Number of the stream's events that were processed, including bad ones.
     pub events: u64,
-    /// Number of events on which a statement or operation of a merged field has failed.
+    /// Number of events on which a statement or operation has failed, in the merged or in the ordered fields.
     pub bad_events: u64,
     /// Counts for the ordered fields, if the definition has any.
     pub ordered: Option<OrderedCounts>,
@@ -87,6 +87,7 @@ impl ExactAggregate {
             tentative_events: wire.tentative_events,
             tentative_bad_events: wire.tentative_bad_events,
         });
+        let bad_events = bad_events.max(ordered.map_or(0, |counts| counts.tentative_bad_events));
         let cut = cut.map(Context::try_from).transpose()?;
         let value = exact::rounded(&exact);
         let rounded =

@@ -92,6 +92,16 @@ async fn a_new_definition_refuses_bad_events_unless_it_says_skip() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_bad_event_of_an_ordered_field_is_counted() {
+    let cluster = Cluster::start(1).await;
+    let client = client_of(&cluster, 0);
+    let ordered = with(account("bank", 1), "fields", json!({"balance": "ordered from 0"}));
+    client.define(with(ordered, "bad_events", json!("skip")).to_string()).await.unwrap();
+    assert!(takes_a_bad_event(&client, "bank").await);
+    assert_eq!(client.aggregate("bank-1").get().await.unwrap().bad_events, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_stored_definition_keeps_its_meaning_when_its_program_declares_it_again() {
     let cluster = Cluster::start(1).await;
     let client = client_of(&cluster, 0);

@@ -35,8 +35,7 @@ pub fn as_json(ExactAggregate { value, rounded: aggregate }: &ExactAggregate) ->
 pub fn as_line(ExactAggregate { value, rounded: aggregate }: &ExactAggregate) -> String {
     let fields = value.iter().map(|(name, value)| (name.clone(), plain(value)));
     let value = Json::object(fields);
-    let ordered = aggregate.ordered.map_or(0, |counts| counts.tentative_bad_events);
-    let remark = if aggregate.bad_events + ordered > 0 { "  has bad events" } else { "" };
+    let remark = if aggregate.bad_events > 0 { "  has bad events" } else { "" };
     clean(&format!("{}  {value}{remark}", aggregate.stream))
 }
 
