@@ -288,7 +288,9 @@ fn a_timer_does_not_fork_a_region_that_starts_from_older_disks() {
 fn a_change_of_regions_waits_for_the_first_sessions_after_a_start() {
     let (_dir, [mut asia, mut eu, mut us]) = three_regions();
     at(&us, "append probe Probed --regions 3 --within 60");
-    [&mut asia, &mut eu, &mut us].into_iter().for_each(Region::stop);
+    for region in [&mut asia, &mut eu, &mut us] {
+        region.stop();
+    }
     us.start();
     std::thread::scope(|scope| {
         scope.spawn(|| at(&us, "regions suspend eu --within 120"));
