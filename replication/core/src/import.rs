@@ -215,6 +215,8 @@ struct Queue {
 
 struct Heard {
     newest: Digest,
+    /// Digest that [needs no more events](Importer::needs_no_events), while `newest` waits for some.
+    earlier: Option<Digest>,
     /// Digest that the log was last given.
     logged: Option<Digest>,
 }
@@ -423,12 +425,27 @@ impl Importer {
             return;
         }
         self.early.remove(&digest.origin);
+        let earlier = self.needs_no_events(region, &digest).then(|| digest.clone());
         match self.digests.get_mut(&digest.origin) {
-            Some(heard) => heard.newest.merge(digest),
+            Some(heard) => {
+                heard.earlier = earlier.or(heard.earlier.take());
+                heard.newest.merge(digest);
+            }
             None => {
-                self.digests.insert(digest.origin.clone(), Heard { newest: digest, logged: None });
+                let heard = Heard { newest: digest, earlier: None, logged: None };
+                self.digests.insert(heard.newest.origin.clone(), heard);
             }
         }
+    }
+
+    /// Returns true if a digest can go into the log and raise its promise, while the newest one waits for events that
+    /// have not come. They may be lost with their region. The other regions must still end at one watermark.
+    fn needs_no_events(&self, region: &Region, digest: &Digest) -> bool {
+        let origin = &digest.origin;
+        let waits = |heard: &Heard| heard.newest.seq() >= self.next_wanted(region, origin);
+        digest.seq() == region.head(origin).seq
+            && digest.stamp > region.promised(origin)
+            && self.digests.get(origin).is_some_and(waits)
     }
 
     /// Returns true if all origins that a digest names are known to exist. Digests are merged and logged, so what a region
@@ -576,6 +593,9 @@ impl Importer {
                     queue.hold_forgetful(&lie, queue.last());
                     self.digests.remove(origin);
                 }
+                if let Some(heard) = self.digests.get_mut(origin) {
+                    heard.earlier.take_if(|digest| queue.disproves(digest));
+                }
             }
             let in_time =
                 |heard: &&mut Heard| heard.newest.stamp.ahead_of(unix_ms) <= self.drift_max;
@@ -686,11 +706,14 @@ impl Queue {
 
 impl Heard {
     /// Returns the newest digest if it says anything new, and the log holds the events that it
-    /// covers.
+    /// covers. Until then, returns the earlier one.
     fn take_new(&mut self, frontier: &Context) -> Option<Digest> {
-        let covered = self.newest.seq() <= frontier.seq(&self.newest.origin)
-            || planted::is(Bug::StatementWithoutSeq);
-        if !covered || self.logged.as_ref() == Some(&self.newest) {
+        let held = frontier.seq(&self.newest.origin);
+        let earlier = self.earlier.take().filter(|digest| digest.seq() == held);
+        if self.newest.seq() > held && !planted::is(Bug::StatementWithoutSeq) {
+            return earlier;
+        }
+        if self.logged.as_ref() == Some(&self.newest) {
             return None;
         }
         self.logged = Some(self.newest.clone());

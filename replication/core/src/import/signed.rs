@@ -232,6 +232,7 @@ impl Importer {
         via: &RegionName,
         digest: Digest,
     ) -> Result<Option<Digest>, Held> {
+        let needs_no_events = self.needs_no_events(region, &digest);
         let unsigned = |digest| Ok(Some(Digest { proof: None, ..digest }));
         let Some(checks) = self.checks.as_mut().filter(|_| region.signs()) else {
             return unsigned(digest);
@@ -258,7 +259,7 @@ impl Importer {
             return unsigned(digest);
         };
         let heard = self.digests.get(&digest.origin);
-        let is_old = heard.is_some_and(|heard| heard.newest.covers(&digest))
+        let is_old = heard.is_some_and(|heard| heard.newest.covers(&digest) && !needs_no_events)
             || self
                 .early
                 .get(&digest.origin)

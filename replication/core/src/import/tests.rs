@@ -210,6 +210,26 @@ fn digests_enter_the_log_once_and_only_after_their_events() {
 }
 
 #[test]
+fn a_digest_that_waits_for_its_events_lets_an_earlier_one_pass() {
+    let earlier = digest("us", at(5), &[]);
+    // An event from before the earlier digest proves it wrong.
+    for (event, passes) in [(None, true), (Some(at(4)), false)] {
+        let region = born("eu");
+        let mut importer = importer();
+        importer.offer_digest(&region, digest("us", at(9), &[("us", 2)]));
+        importer.offer_digest(&region, earlier.clone());
+        if let Some(stamp) = event {
+            let waiting =
+                Author::new(origin("us")).write(stamp, cut(&[("asia", 1)]), &[request(&["s-1"])]);
+            assert_eq!(importer.offer(&region, waiting), Offered::Queued);
+        }
+        let expected = Vec::from_iter(passes.then(|| earlier.clone()));
+        assert_eq!(take(&mut importer, &region).digests, expected);
+        assert!(take(&mut importer, &region).is_empty());
+    }
+}
+
+#[test]
 fn late_and_repeated_digests_say_nothing_new() {
     let mut region = born("eu");
     accept(&mut region, &import(0, Vec::new(), vec![digest("asia", at(1), &[])]));

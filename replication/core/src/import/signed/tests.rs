@@ -131,6 +131,21 @@ fn a_relay_cannot_speak_for_another_region() {
 }
 
 #[test]
+fn events_that_are_lost_with_their_region_do_not_hide_what_it_promised_before() {
+    let mut eu = Eu::knowing_us();
+    let last = signer("us").digest(digest("us", at(20), &[("us", 1)]), history(&["a"])[0].chain());
+    eu.hear("us", last).unwrap();
+    for ms in [3, 5] {
+        assert_eq!(eu.hear("asia", word("us", ms)), Ok(true));
+        eu.write();
+        assert_eq!(eu.region.signed_digest(&origin("us")), Some(&word("us", ms)));
+        assert_eq!(eu.hear("asia", word("us", ms)), Ok(false), "it is checked only once");
+    }
+    let altered = Digest { stamp: at(9), ..word("us", 2) };
+    assert_eq!(eu.hear("asia", altered), Err(forged("us", "asia")));
+}
+
+#[test]
 fn a_key_is_not_learnt_from_a_relayed_digest_and_only_once() {
     let mut eu = Eu { region: signing("eu"), importer: importer() };
     let own_key = signer("asia").digest(digest("us", at(1), &[]), Chain::START);
