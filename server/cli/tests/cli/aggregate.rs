@@ -140,7 +140,9 @@ fn aggregates_are_defined_changed_shown_and_queried() {
 fn a_newer_version_counts_again_and_a_watch_shows_each_change() {
     let (_dir, region) = one_region();
     let aggregates = Aggregates { at: &region.endpoint };
-    assert!(aggregates.define(&stock(1, "g-counter")).status.success());
+    let mut lenient = stock(1, "g-counter");
+    lenient["bad_events"] = json!("skip");
+    assert!(aggregates.define(&lenient).status.success());
     let append = |payload: &str| {
         let append = ["append", "stock-1", "Received", "--endpoint", aggregates.at, "--data"];
         crate::done(append.iter().chain(&[payload]));

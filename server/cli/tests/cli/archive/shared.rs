@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anabranch_client::event;
 use anabranch_server::config::{Config, Size, Span};
+use serde_json::json;
 
 use super::holds;
 use crate::backup::{begins_with, copy_of, destroy, edit_config, roll_back, save_disk};
@@ -104,10 +105,13 @@ async fn a_new_node_gets_keys_and_aggregates_without_reading_the_archived_events
     nodes.iter().for_each(crate::forgetting::set_master_key);
     nodes[..3].iter_mut().for_each(|node| node.spawn(crate::anabranch::<&str>([])));
     fill(&nodes[0], &[]).await;
-    let definition = r#"{"category": "stock", "version": 1, "fields": {"on_hand": "pn-counter", "text": "lww-register"},
-        "on": {"Received": ["on_hand += $.count"], "Described": ["text = $.text"]}}"#;
+    let texts = || (0..15).map(|nth| format!("text{nth}"));
+    let copies: Vec<String> = texts().map(|text| format!("{text} = $.text")).collect();
+    let mut definition = json!({"category": "stock", "version": 1, "fields": {"on_hand": "pn-counter"},
+        "on": {"Received": ["on_hand += $.count"], "Described": copies}});
+    texts().for_each(|text| definition["fields"][text] = json!("lww-register"));
     let client = client("eu", &nodes[0]);
-    client.define(definition).await.unwrap();
+    client.define(definition.to_string()).await.unwrap();
     let receive = || client.append("stock-1", event("Received").payload(r#"{"count": 21}"#));
     receive().await.unwrap();
     for subject in ["stays", "goes"] {
@@ -119,7 +123,7 @@ async fn a_new_node_gets_keys_and_aggregates_without_reading_the_archived_events
     eventually("it forgets", || try_at(&nodes[0], "forget goes").is_ok());
     fill(&nodes[0], &["first", "second"]).await;
     // These states are too large for one chunk.
-    let described = event("Described").payload(format!(r#"{{"text": "{}"}}"#, "x".repeat(60_000)));
+    let described = event("Described").payload(format!(r#"{{"text": "{}"}}"#, "x".repeat(4_000)));
     for nth in 2..42 {
         client.append(format!("stock-{nth}"), described.clone()).await.unwrap();
     }
