@@ -154,13 +154,18 @@ async fn a_neighbour_relays_while_the_direct_link_is_cut_and_only_then() {
         us.log.seq(&origin("eu")) == 20 && eu.log.seq(&origin("us")) == 10
     })
     .await;
-    // The events of eu can arrive before a new digest shows that asia hears it.
+    // Only a new stamp shows that asia hears eu, and the stamps of these logs rise only with events.
     let relayed = LinkState::Relayed { via: region("asia") };
-    eventually(SOON, "the link is relayed", || us.link("eu").state == relayed).await;
+    eventually(SOON, "the link is relayed", || {
+        eu.log.append(1, 1);
+        us.link("eu").state == relayed
+    })
+    .await;
     eu.heal(us);
     eventually(SOON, "direct again", || us.link("eu").state == LinkState::Direct).await;
     eu.log.append(10, 1);
-    eventually(SOON, "and serving", || us.log.seq(&origin("eu")) == 30).await;
+    let written = eu.log.seq(&origin("eu"));
+    eventually(SOON, "and serving", || us.log.seq(&origin("eu")) == written).await;
     assert_eq!(us.log.bundles(&origin("eu")), eu.log.bundles(&origin("eu")));
 }
 
@@ -332,9 +337,13 @@ async fn far_regions_see_their_distance_and_a_one_way_cut_still_counts_as_a_cut(
     us.rules.cut(eu.address, anabranch_gossip::Cut::Incoming);
     eu.log.append(1, 1);
     eventually(SOON, "through asia", || us.log.seq(&origin("eu")) == 40_001).await;
-    // The events of eu can arrive before a new digest shows that asia hears it.
+    // Only a new stamp shows that asia hears eu, and the stamps of these logs rise only with events.
     let relayed = LinkState::Relayed { via: region("asia") };
-    eventually(SOON, "the link is relayed", || us.link("eu").state == relayed).await;
+    eventually(SOON, "the link is relayed", || {
+        eu.log.append(1, 1);
+        us.link("eu").state == relayed
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
