@@ -110,7 +110,7 @@ async fn an_aggregate_goes_neither_to_an_excluded_region_nor_through_one() {
     let world = start().await;
     let mut eu = AggregatesClient::new(world.regions[EU].channel(0).await);
     let mut asia = AggregatesClient::new(world.regions[ASIA].channel(0).await);
-    let definition = r#"{"category":"patient","version":1,"fields":{"name":"lww-register"},"on":{"Named":["name = $.name"]}}"#;
+    let definition = r#"{"category":"patient","version":1,"bad_events":"skip","fields":{"name":"lww-register"},"on":{"Named":["name = $.name"]}}"#;
     let define = v1::DefineRequest { definition: definition.into(), ..Default::default() };
     answer(async || eu.define(define.clone()).await).await.unwrap();
     spread(&world).await;

@@ -172,7 +172,10 @@ fn a_newer_version_counts_again_and_a_watch_shows_each_change() {
     let listed = aggregates.json(&["list"]);
     assert_eq!(listed.as_array().unwrap().len(), 1, "{listed}");
     assert_eq!((&listed[0]["version"], &listed[0]["serving"]), (&json!(2), &json!(true)));
-    assert_eq!(listed[0]["definition"], stock(2, "pn-counter"));
+    let mut stored = stock(2, "pn-counter");
+    stored["bad_events"] = json!("refuse");
+    stored["format"] = json!(5);
+    assert_eq!(listed[0]["definition"], stored);
     let nothing = aggregates.run(&["list", "cart"]);
     assert!(nothing.status.success());
     assert!(text(&nothing.stderr).starts_with("there is no definition of cart; "));
