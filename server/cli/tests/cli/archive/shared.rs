@@ -127,6 +127,11 @@ async fn a_new_node_gets_keys_and_aggregates_without_reading_the_archived_events
     for nth in 2..42 {
         client.append(format!("stock-{nth}"), described.clone()).await.unwrap();
     }
+    // Large states are written only after many changes.
+    let changes = vec![event("Received").payload(r#"{"count": 1}"#); 500];
+    for _ in 0..4 {
+        client.append("stock-42", changes.clone()).await.unwrap();
+    }
     fill(&nodes[0], &["third", "newer", "newest"]).await;
     for node in &nodes[..3] {
         eventually("the old events have moved", || has_moved(node, "third!end"));
