@@ -179,7 +179,7 @@ async fn lose_regions(nodes: &mut Processes) -> anyhow::Result<()> {
     watch("it is back: `resume`", nodes, let_return).await?.none()?;
     let switch_over = async |nodes: &mut Processes| operate(nodes, &["switch-over", "eu"]).await;
     watch("clients are moved: `switch-over`", nodes, switch_over).await?.none()?;
-    operate(nodes, &["promote", "eu"]).await?;
+    operate(nodes, &["promote", "eu", "--strict-checks"]).await?;
     let join = async |nodes: &mut Processes| {
         let gossip = nodes.start_guest(RegionName::new("africa")?)?.join(",");
         operate(nodes, &["join", "africa", "--gossip", &gossip]).await

@@ -72,8 +72,7 @@ impl Author {
     /// Returns the next command together with its bytes for the log.
     pub fn sequence(&mut self, events: u64, payload: usize) -> Ticketed {
         let request = request(self.written, events, payload);
-        let submission =
-            Submission { request, expectations: Vec::new(), condition: None, first_sent: None };
+        let submission = Submission::from(request);
         let now = EPOCH_UNIX_MS + 1_000_000 + self.written;
         self.written += 1;
         let (ticketed, verdicts) = self

@@ -50,6 +50,8 @@ type Event struct {
 	Revision uint64
 	// Position is the place in the order that was read.
 	Position uint64
+
+	hasLost bool
 }
 
 // Dot is the identity of an event: its number among the events of its origin.
@@ -125,6 +127,7 @@ func eventOf(wire *pb.RecordedEvent) Event {
 		Dot: dotOf(wire.GetDot()), Time: time.UnixMilli(int64(wire.GetUnixMs())), Revision: wire.GetRevision(),
 		// A node sets only the position in the order that is read.
 		Position: max(wire.GetPosition(), wire.GetGlobalPosition()),
+		hasLost:  wire.GetConcurrency().GetStanding() == pb.ConflictStanding_CONFLICT_STANDING_LOST,
 	}
 	copy(e.ID[:], wire.GetId())
 	return e

@@ -27,6 +27,8 @@ type ReadOptions struct {
 	// read with a refusal, and false gives a placeholder of the type "$withheld". With nil, only the own region may
 	// send placeholders.
 	PayloadsRequired *bool
+
+	withOutcomes bool
 }
 
 // Read yields the existing events of a selection. If a node fails, it continues at another one, without skipping or
@@ -107,6 +109,7 @@ func (c *Client) beginRead(selection Selection, o ReadOptions) (*attempts, *pb.R
 	}
 	request := selection.readRequest()
 	request.Filter, request.MaxEvents, request.Upcast = &pb.Filter{Types: o.Types}, o.Limit, o.Upcast
+	request.WithOutcomes = o.withOutcomes
 	if o.GlobalOrder {
 		request.Order = pb.Order_ORDER_GLOBAL
 	}

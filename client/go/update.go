@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	pb "anabranch.example/anabranch/anabranchv1"
@@ -21,7 +22,7 @@ type UpdateOptions struct {
 
 // Update reads a selection, and appends the events that decide returns for it, unless the selection has changed in
 // between. In that case it begins again, so keep side effects out of decide. After [Config.Timeout], it returns
-// [ErrConflict].
+// [ErrConflict]. The history leaves out the events that have lost under a conflict policy.
 //
 // For a [Stream], Update expects the revision that it has read. Any other selection becomes the append's [Condition].
 // If decide returns no events, the result is nil. If decide fails, Update returns that error unchanged.
@@ -40,7 +41,7 @@ func (c *Client) Update(ctx context.Context, selection Selection, decide func(hi
 		if err != nil {
 			return nil, err
 		}
-		events, err := decide(history)
+		events, err := decide(slices.DeleteFunc(history, func(event Event) bool { return event.hasLost }))
 		if err != nil {
 			return nil, err
 		}
@@ -77,7 +78,7 @@ type update struct {
 func (u *update) read(ctx context.Context) ([]Event, error) {
 	route := u.client.route
 	wasAway := route.isAway()
-	options := &ReadOptions{Upcast: u.options.Upcast, PayloadsRequired: new(true)}
+	options := &ReadOptions{Upcast: u.options.Upcast, PayloadsRequired: new(true), withOutcomes: true}
 	history, cursor, err := u.client.ReadWithCursor(ctx, u.selection, options)
 	if err != nil {
 		return nil, err

@@ -135,6 +135,7 @@ pub struct Append {
     retry_elsewhere: bool,
     expect_elsewhere: bool,
     own_rights_only: bool,
+    regional_checks: bool,
     fail_fast: bool,
     done: Option<v1::append_request::Done>,
     operations: Option<v1::PrepareRequest>,
@@ -160,6 +161,7 @@ impl Append {
             retry_elsewhere: false,
             expect_elsewhere: false,
             own_rights_only: false,
+            regional_checks: false,
             fail_fast: false,
             done: None,
             operations: None,
@@ -269,6 +271,13 @@ impl Append {
     /// for more. Off by default.
     pub fn own_rights_only(mut self, only: bool) -> Self {
         self.own_rights_only = only;
+        self
+    }
+
+    /// Lets its expected revisions and its condition hold only in this region, so that they need no home and no conflict
+    /// policy. This is for tools that copy events. Off by default.
+    pub fn regional_checks(mut self, regional: bool) -> Self {
+        self.regional_checks = regional;
         self
     }
 
@@ -428,6 +437,7 @@ impl Sending {
             regions: append.regions.0,
             regions_deadline_ms: 0,
             own_rights_only: append.own_rights_only,
+            regional_checks: append.regional_checks,
             session_token,
             session_deadline_ms: client.session_wait_ms(),
             first_sent_ms_ago: 0,

@@ -35,7 +35,7 @@ pub struct FoundConflict {
     pub stream: String,
     /// Later events.
     pub events: Run,
-    /// Earlier events: at least one run, and at most one for each origin.
+    /// Earlier events: at most one run for each origin.
     pub against: Vec<Run>,
     /// Number of concurrent pairs of events.
     pub pairs: u64,
@@ -56,7 +56,7 @@ pub struct FoundConflict {
 /// Events that an event is concurrent with, among those that the region held when it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Concurrency {
-    /// Concurrent events: at least one run, and at most one for each origin.
+    /// Concurrent events: at most one run for each origin.
     pub with: Vec<Run>,
     /// Result for the event under the policy of its category.
     pub standing: Standing,
@@ -90,6 +90,17 @@ impl TryFrom<v1::Concurrency> for Concurrency {
             resolved_by: wire.resolved_by.map(Dot::try_from).transpose()?,
             cut_short: wire.cut_short,
         })
+    }
+}
+
+impl crate::Event {
+    pub(crate) fn has_lost(&self) -> bool {
+        self.concurrency.as_ref().is_some_and(|it| it.standing == Standing::Lost)
+    }
+
+    /// Returns true if it has a rival, so that a later event can change its outcome.
+    pub(crate) fn is_contested(&self) -> bool {
+        self.concurrency.as_ref().is_some_and(|it| it.standing != Standing::Kept)
     }
 }
 

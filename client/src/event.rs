@@ -169,6 +169,8 @@ pub struct AppendPart {
     pub index: u64,
     /// Retry key of the append. Only a caller with the permission `operate` gets it.
     pub producer: Option<crate::ProducerTag>,
+    /// True if another copy of the event comes before it in the order of the read.
+    pub is_copy: bool,
 }
 
 impl TryFrom<&v1::Source> for AppendPart {
@@ -176,7 +178,7 @@ impl TryFrom<&v1::Source> for AppendPart {
 
     fn try_from(wire: &v1::Source) -> Result<Self, ConvertError> {
         let producer = wire.producer.clone().map(TryInto::try_into).transpose()?;
-        Ok(Self { index: wire.index, producer })
+        Ok(Self { index: wire.index, producer, is_copy: wire.is_copy })
     }
 }
 

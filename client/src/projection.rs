@@ -118,6 +118,7 @@ pub struct Projection {
     filter: Filter,
     order: ReadOrder,
     upcast: bool,
+    counts_losers: bool,
     give_up_after: Option<Duration>,
     replaces: Option<String>,
     monitor: Monitor,
@@ -138,6 +139,7 @@ impl Client {
             filter: Filter::new(),
             order: ReadOrder::Regional,
             upcast: false,
+            counts_losers: false,
             give_up_after: None,
             replaces: None,
             monitor: Monitor::default(),
@@ -161,6 +163,11 @@ impl Projection {
     /// Does as [`Read::upcast`](crate::Read::upcast).
     pub fn upcast(self, upcast: bool) -> Self {
         Self { upcast, ..self }
+    }
+    /// Applies each event at once, even if it loses under a conflict policy. By default, an event that can lose waits
+    /// until all regions hold it, and losers are left out.
+    pub fn count_losers(self) -> Self {
+        Self { counts_losers: true, ..self }
     }
     /// Gives up the events that the region has lacked for this time, and calls [`ReadModel::undo`] for them. By default,
     /// the projection waits until their region is back or removed.

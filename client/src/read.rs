@@ -134,9 +134,19 @@ impl Read {
         self.plan.with_conflicts = true;
         self
     }
+    /// Adds the outcome so far to each event that can lose a conflict.
+    pub(crate) fn with_outcomes(mut self) -> Self {
+        self.plan.with_outcomes = true;
+        self
+    }
     /// Adds [`Event::source`] to each event.
     pub fn with_sources(mut self) -> Self {
         self.plan.with_sources = true;
+        self
+    }
+    /// Returns every copy of an event that a retry has written in several regions, as the log has them.
+    pub fn with_copies(mut self) -> Self {
+        self.plan.with_copies = true;
         self
     }
     /// Returns old events in their newest form, by the upcasters of their schema. A filter matches old and new types.

@@ -94,7 +94,10 @@ impl<S: Default + Send, D: FnMut(&S) -> Vec<NewEvent> + Send> Decider for ByStat
     fn decide(&mut self, events: &[Event], is_resumed: bool) -> Vec<NewEvent> {
         let (state, ends) = self.taken.take().filter(|_| is_resumed).unzip();
         let mut state = state.unwrap_or_default();
-        events.iter().for_each(|event| (self.cache.evolve)(&mut state, event));
+        events
+            .iter()
+            .filter(|it| !it.has_lost())
+            .for_each(|event| (self.cache.evolve)(&mut state, event));
         let decided = (self.decide)(&state);
         let (firsts, last) = ends.map(|ends| (ends.firsts, ends.last)).unzip();
         let mut firsts = firsts.unwrap_or_default();
@@ -104,7 +107,7 @@ impl<S: Default + Send, D: FnMut(&S) -> Vec<NewEvent> + Send> Decider for ByStat
             }
         }
         // A subject can be forgotten at any time, and its stream would not show it.
-        if !events.iter().any(|event| event.metadata.contains_key(SUBJECT))
+        if !events.iter().any(|event| event.metadata.contains_key(SUBJECT) || event.is_contested())
             && let Some(last) = events.last().map(detached).or(last)
         {
             self.cache.keep(&last.stream.clone(), state, Ends { firsts, last });

@@ -66,6 +66,11 @@ impl Subscribe {
         self.plan.with_conflicts = true;
         self
     }
+    /// Leaves out the events that lose under a conflict policy. An event that can lose then waits until all regions hold it.
+    pub fn without_losers(mut self, without: bool) -> Self {
+        self.plan.without_losers = without;
+        self
+    }
     /// Returns old events in their newest form, by the upcasters of their schema. A filter matches old and new types.
     pub fn upcast(mut self, upcast: bool) -> Self {
         self.plan.upcast = upcast;
@@ -74,6 +79,11 @@ impl Subscribe {
     /// Does as [`Read::payloads_required`](crate::Read::payloads_required).
     pub fn payloads_required(mut self, required: bool) -> Self {
         self.plan.payloads_required = Some(required);
+        self
+    }
+    /// Does as [`Read::with_copies`](crate::Read::with_copies).
+    pub fn with_copies(mut self) -> Self {
+        self.plan.with_copies = true;
         self
     }
     /// Sets the filter.

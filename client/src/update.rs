@@ -28,13 +28,17 @@ pub(crate) trait Decider: Send {
     fn resume(&mut self, _stream: &str) -> Option<Ends> {
         None
     }
-    /// Returns the events to append. If `is_resumed`, `events` has only those after the remembered ones.
+    /// Returns the events to append. If `is_resumed`, `events` has only those after the remembered ones. It includes
+    /// the losers of conflicts.
     fn decide(&mut self, events: &[Event], is_resumed: bool) -> Vec<NewEvent>;
 }
 
 impl<D: FnMut(&[Event]) -> Vec<NewEvent> + Send> Decider for D {
     fn decide(&mut self, events: &[Event], _: bool) -> Vec<NewEvent> {
-        self(events)
+        if !events.iter().any(Event::has_lost) {
+            return self(events);
+        }
+        self(&Vec::from_iter(events.iter().filter(|event| !event.has_lost()).cloned()))
     }
 }
 
@@ -79,6 +83,7 @@ pub struct Update<'a> {
 
 impl Client {
     /// Reads a whole stream, and appends the events that `decide` returns for it, at the revision that was read.
+    /// `decide` does not get the events that have lost a conflict.
     ///
     /// If another writer was faster, it begins again, so keep side effects out of `decide`. It never decides again
     /// after an unknown outcome. It fails if a payload is [withheld](ReadError::withheld).
@@ -241,9 +246,9 @@ impl<'a> Update<'a> {
             return Ok(None);
         }
         tail.events.remove(0);
-        // A deletion may have come after the first reads.
-        let has_marker = tail.events.iter().any(|event| event.kind.starts_with('$'));
-        Ok((!has_marker).then_some(History { is_resumed: true, ..tail }))
+        // A deletion may have come after the first reads, and a remembered event may have lost.
+        let is_stale = tail.events.iter().any(|it| it.kind.starts_with('$') || it.is_contested());
+        Ok((!is_stale).then_some(History { is_resumed: true, ..tail }))
     }
 
     async fn read(&mut self, read: crate::Read) -> Result<History, ReadError> {
@@ -260,7 +265,7 @@ impl<'a> Update<'a> {
 
     /// Sets the options of a read. A decision on a placeholder would ignore its event.
     fn whole(&self, read: crate::Read) -> crate::Read {
-        read.upcast(self.upcast).payloads_required(true).timeout(self.timeout)
+        read.with_outcomes().upcast(self.upcast).payloads_required(true).timeout(self.timeout)
     }
 
     /// Returns true if a history that was read at this time may have lost events. Others can take their revisions.

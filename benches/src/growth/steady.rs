@@ -72,7 +72,7 @@ pub async fn measure(
     let began = Instant::now();
     let nodes = store.target.processes()?;
     let gossip = nodes.start_guest(RegionName::new("us")?)?.join(",");
-    repeat(nodes, NODE, &["regions", "join", "us", "--gossip", &gossip]).await?;
+    repeat(nodes, NODE, &["regions", "join", "us", "--strict-checks", "--gossip", &gossip]).await?;
     all.push(("a region joins, s".into(), began.elapsed().as_secs_f64()));
 
     let began = Instant::now();

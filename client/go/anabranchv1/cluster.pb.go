@@ -1290,6 +1290,7 @@ type ChangeRegionRequest struct {
 	From          string `protobuf:"bytes,10,opt,name=from,proto3" json:"from,omitempty"`                                      // for LIFT: a region that may give the events without signatures, until the leader changes
 	LosePayloads  bool   `protobuf:"varint,11,opt,name=lose_payloads,json=losePayloads,proto3" json:"lose_payloads,omitempty"` // for SEAL, RENEW and LEAVE: go on although the region is the last holder of some payloads
 	HoldTimers    bool   `protobuf:"varint,12,opt,name=hold_timers,json=holdTimers,proto3" json:"hold_timers,omitempty"`       // for SEAL and RENEW: no timer fires until the lost events of the region are recovered
+	StrictChecks  bool   `protobuf:"varint,13,opt,name=strict_checks,json=strictChecks,proto3" json:"strict_checks,omitempty"` // for JOIN and PROMOTE of a second writing region: as in UpgradeRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1390,6 +1391,13 @@ func (x *ChangeRegionRequest) GetLosePayloads() bool {
 func (x *ChangeRegionRequest) GetHoldTimers() bool {
 	if x != nil {
 		return x.HoldTimers
+	}
+	return false
+}
+
+func (x *ChangeRegionRequest) GetStrictChecks() bool {
+	if x != nil {
+		return x.StrictChecks
 	}
 	return false
 }
@@ -1614,7 +1622,8 @@ func (x *ChangeMembershipResponse) GetVoters() []uint64 {
 
 type UpgradeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Finalize      bool                   `protobuf:"varint,1,opt,name=finalize,proto3" json:"finalize,omitempty"` // true to finalize `newest`. Earlier releases cannot run afterwards
+	Finalize      bool                   `protobuf:"varint,1,opt,name=finalize,proto3" json:"finalize,omitempty"`                             // true to finalize `newest`. Earlier releases cannot run afterwards
+	StrictChecks  bool                   `protobuf:"varint,2,opt,name=strict_checks,json=strictChecks,proto3" json:"strict_checks,omitempty"` // go on although expected revisions and conditions will be refused where they lack a home and a policy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1652,6 +1661,13 @@ func (*UpgradeRequest) Descriptor() ([]byte, []int) {
 func (x *UpgradeRequest) GetFinalize() bool {
 	if x != nil {
 		return x.Finalize
+	}
+	return false
+}
+
+func (x *UpgradeRequest) GetStrictChecks() bool {
+	if x != nil {
+		return x.StrictChecks
 	}
 	return false
 }
@@ -1919,7 +1935,7 @@ const file_anabranch_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"GlobalMark\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x14\n" +
-	"\x05chain\x18\x02 \x01(\fR\x05chain\"\xf0\x03\n" +
+	"\x05chain\x18\x02 \x01(\fR\x05chain\"\x95\x04\n" +
 	"\x13ChangeRegionRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06region\x18\a \x01(\tR\x06region\x12:\n" +
@@ -1934,7 +1950,8 @@ const file_anabranch_v1_cluster_proto_rawDesc = "" +
 	" \x01(\tR\x04from\x12#\n" +
 	"\rlose_payloads\x18\v \x01(\bR\flosePayloads\x12\x1f\n" +
 	"\vhold_timers\x18\f \x01(\bR\n" +
-	"holdTimers\"\x9c\x01\n" +
+	"holdTimers\x12#\n" +
+	"\rstrict_checks\x18\r \x01(\bR\fstrictChecks\"\x9c\x01\n" +
 	"\x04Goal\x12\x14\n" +
 	"\x10GOAL_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04PARK\x10\x01\x12\b\n" +
@@ -1963,9 +1980,10 @@ const file_anabranch_v1_cluster_proto_rawDesc = "" +
 	"\vapi_address\x18\x03 \x01(\tR\n" +
 	"apiAddress\"2\n" +
 	"\x18ChangeMembershipResponse\x12\x16\n" +
-	"\x06voters\x18\x01 \x03(\x04R\x06voters\",\n" +
+	"\x06voters\x18\x01 \x03(\x04R\x06voters\"Q\n" +
 	"\x0eUpgradeRequest\x12\x1a\n" +
-	"\bfinalize\x18\x01 \x01(\bR\bfinalize\"\xfd\x01\n" +
+	"\bfinalize\x18\x01 \x01(\bR\bfinalize\x12#\n" +
+	"\rstrict_checks\x18\x02 \x01(\bR\fstrictChecks\"\xfd\x01\n" +
 	"\x0fUpgradeResponse\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x16\n" +
 	"\x06newest\x18\x02 \x01(\rR\x06newest\x128\n" +

@@ -1128,18 +1128,20 @@ type AppendRequest struct {
 	// retry, also on a retry after a restart of the client. If you do not know the time exactly, send a
 	// longer one; the highest number means "unknown".
 	//
-	// A region remembers a limited number of requests. Only this field tells it whether a request that it
-	// does not remember is new or was forgotten. So a retry that says 0 is written a second time if the
-	// region has forgotten the first attempt.
+	// A region finds event ids in its log. But it remembers a limited number of producers' sequences, and only this
+	// field tells it whether one that it does not remember is new or was forgotten.
 	FirstSentMsAgo uint64 `protobuf:"varint,9,opt,name=first_sent_ms_ago,json=firstSentMsAgo,proto3" json:"first_sent_ms_ago,omitempty"`
 	// Trace context of this append, in the format of the W3C. Empty: the header `traceparent` of a call of
 	// Append. Events keep it in their metadata, if they have room. Text that is not valid is ignored.
 	Traceparent string `protobuf:"bytes,10,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
 	// Events of a consumer group that this append acknowledges. If one of them is no longer the caller's, nothing
 	// is written. The append is made in the region that handed the events out, and gets one more event at its end.
-	Done          *AppendRequest_Done `protobuf:"bytes,11,opt,name=done,proto3" json:"done,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Done *AppendRequest_Done `protobuf:"bytes,11,opt,name=done,proto3" json:"done,omitempty"`
+	// True: the expectations need to hold only in this region, so they need no home and no conflict policy. This is for
+	// tools that copy events, and must only notice other writers here.
+	RegionalChecks bool `protobuf:"varint,12,opt,name=regional_checks,json=regionalChecks,proto3" json:"regional_checks,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AppendRequest) Reset() {
@@ -1249,6 +1251,13 @@ func (x *AppendRequest) GetDone() *AppendRequest_Done {
 	return nil
 }
 
+func (x *AppendRequest) GetRegionalChecks() bool {
+	if x != nil {
+		return x.RegionalChecks
+	}
+	return false
+}
+
 type StreamRevision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stream        string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
@@ -1301,6 +1310,8 @@ func (x *StreamRevision) GetLastRevision() uint64 {
 	return 0
 }
 
+// Result of an append. If its events have ids and some were stored before, `first`, `events`, `position` and `stamp`
+// describe the others. If all were, they describe the newest ones that were written together.
 type AppendResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	First  *Dot                   `protobuf:"bytes,1,opt,name=first,proto3" json:"first,omitempty"` // first event of the append; the others have the numbers that follow
@@ -2049,7 +2060,15 @@ type ReadRequest struct {
 	PayloadsRequired bool `protobuf:"varint,23,opt,name=payloads_required,json=payloadsRequired,proto3" json:"payloads_required,omitempty"`
 	// True: a backward read begins with an empty batch, whose cursor covers all events that existed then. It is for
 	// `AppendCondition.after`. The read must begin at the end, in regional order. Forward reads ignore it.
-	WithCursor    bool `protobuf:"varint,24,opt,name=with_cursor,json=withCursor,proto3" json:"with_cursor,omitempty"`
+	WithCursor bool `protobuf:"varint,24,opt,name=with_cursor,json=withCursor,proto3" json:"with_cursor,omitempty"`
+	// True: return every copy of an event that a retry has written in several regions, as the log has them.
+	WithCopies bool `protobuf:"varint,25,opt,name=with_copies,json=withCopies,proto3" json:"with_copies,omitempty"`
+	// True: each event of a category whose conflict policy picks winners has `concurrency`, with its outcome so far. KEPT then means
+	// that it has no rival. `with_conflicts` takes precedence.
+	WithOutcomes bool `protobuf:"varint,26,opt,name=with_outcomes,json=withOutcomes,proto3" json:"with_outcomes,omitempty"`
+	// True, with `follow`: hold each such event until its outcome is final, and leave the losers out. Meanwhile, heartbeats have no
+	// cursor, and `blocked_by` says what the event waits for.
+	WithoutLosers bool `protobuf:"varint,27,opt,name=without_losers,json=withoutLosers,proto3" json:"without_losers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2282,6 +2301,27 @@ func (x *ReadRequest) GetPayloadsRequired() bool {
 func (x *ReadRequest) GetWithCursor() bool {
 	if x != nil {
 		return x.WithCursor
+	}
+	return false
+}
+
+func (x *ReadRequest) GetWithCopies() bool {
+	if x != nil {
+		return x.WithCopies
+	}
+	return false
+}
+
+func (x *ReadRequest) GetWithOutcomes() bool {
+	if x != nil {
+		return x.WithOutcomes
+	}
+	return false
+}
+
+func (x *ReadRequest) GetWithoutLosers() bool {
+	if x != nil {
+		return x.WithoutLosers
 	}
 	return false
 }
@@ -2578,11 +2618,12 @@ func (x *RecordedEvent) GetSource() *Source {
 // Facts about the writing of an event that decide its effect on aggregates.
 type Source struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Context       *Context               `protobuf:"bytes,1,opt,name=context,proto3" json:"context,omitempty"`   // events of other origins that its region held
-	Identity      []byte                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"` // 16 bytes that the event shares with its retry in another region
-	Place         uint64                 `protobuf:"varint,3,opt,name=place,proto3" json:"place,omitempty"`      // HLC timestamp that sorts it in the global order: its own, unless its region was suspended
-	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`      // number of events that precede it in its append
-	Producer      *Producer              `protobuf:"bytes,5,opt,name=producer,proto3" json:"producer,omitempty"` // retry key of its append, if it has one; only for callers who may `operate`
+	Context       *Context               `protobuf:"bytes,1,opt,name=context,proto3" json:"context,omitempty"`              // events of other origins that its region held
+	Identity      []byte                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`            // 16 bytes that the event shares with its retry in another region
+	Place         uint64                 `protobuf:"varint,3,opt,name=place,proto3" json:"place,omitempty"`                 // HLC timestamp that sorts it in the global order: its own, unless its region was suspended
+	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`                 // number of events that precede it in its append
+	Producer      *Producer              `protobuf:"bytes,5,opt,name=producer,proto3" json:"producer,omitempty"`            // retry key of its append, if it has one; only for callers who may `operate`
+	IsCopy        bool                   `protobuf:"varint,6,opt,name=is_copy,json=isCopy,proto3" json:"is_copy,omitempty"` // true if another copy of the event comes before it in the order of the read
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2650,6 +2691,13 @@ func (x *Source) GetProducer() *Producer {
 		return x.Producer
 	}
 	return nil
+}
+
+func (x *Source) GetIsCopy() bool {
+	if x != nil {
+		return x.IsCopy
+	}
+	return false
 }
 
 type ReadResponse struct {
@@ -4732,7 +4780,7 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\bProducer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xb6\x04\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xdf\x04\n" +
 	"\rAppendRequest\x12.\n" +
 	"\x06events\x18\x01 \x03(\v2\x16.anabranch.v1.NewEventR\x06events\x12=\n" +
 	"\fexpectations\x18\x02 \x03(\v2\x19.anabranch.v1.ExpectationR\fexpectations\x122\n" +
@@ -4745,7 +4793,8 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\x11first_sent_ms_ago\x18\t \x01(\x04R\x0efirstSentMsAgo\x12 \n" +
 	"\vtraceparent\x18\n" +
 	" \x01(\tR\vtraceparent\x124\n" +
-	"\x04done\x18\v \x01(\v2 .anabranch.v1.AppendRequest.DoneR\x04done\x1a8\n" +
+	"\x04done\x18\v \x01(\v2 .anabranch.v1.AppendRequest.DoneR\x04done\x12'\n" +
+	"\x0fregional_checks\x18\f \x01(\bR\x0eregionalChecks\x1a8\n" +
 	"\x04Done\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
 	"\breceipts\x18\x02 \x03(\fR\breceipts\"M\n" +
@@ -4909,7 +4958,7 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\x06wanted\x18\x03 \x01(\x04R\x06wanted\x12\x12\n" +
 	"\x04held\x18\x04 \x01(\x04R\x04held\x12\x14\n" +
 	"\x05asked\x18\x05 \x03(\tR\x05askedB\b\n" +
-	"\x06reason\"\xae\a\n" +
+	"\x06reason\"\x9b\b\n" +
 	"\vReadRequest\x12\x18\n" +
 	"\x06stream\x18\x01 \x01(\tH\x00R\x06stream\x12\x1c\n" +
 	"\bcategory\x18\x02 \x01(\tH\x00R\bcategory\x121\n" +
@@ -4937,7 +4986,11 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\fwith_sources\x18\x15 \x01(\bR\vwithSources\x12+\n" +
 	"\x11payloads_required\x18\x17 \x01(\bR\x10payloadsRequired\x12\x1f\n" +
 	"\vwith_cursor\x18\x18 \x01(\bR\n" +
-	"withCursor\x1a\x05\n" +
+	"withCursor\x12\x1f\n" +
+	"\vwith_copies\x18\x19 \x01(\bR\n" +
+	"withCopies\x12#\n" +
+	"\rwith_outcomes\x18\x1a \x01(\bR\fwithOutcomes\x12%\n" +
+	"\x0ewithout_losers\x18\x1b \x01(\bR\rwithoutLosers\x1a\x05\n" +
 	"\x03All\x1a\a\n" +
 	"\x05Start\x1a\x05\n" +
 	"\x03EndB\b\n" +
@@ -4968,13 +5021,14 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x12\n" +
-	"\x10_global_position\"\xb5\x01\n" +
+	"\x10_global_position\"\xce\x01\n" +
 	"\x06Source\x12/\n" +
 	"\acontext\x18\x01 \x01(\v2\x15.anabranch.v1.ContextR\acontext\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\fR\bidentity\x12\x14\n" +
 	"\x05place\x18\x03 \x01(\x04R\x05place\x12\x14\n" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\x122\n" +
-	"\bproducer\x18\x05 \x01(\v2\x16.anabranch.v1.ProducerR\bproducer\"\x8d\x05\n" +
+	"\bproducer\x18\x05 \x01(\v2\x16.anabranch.v1.ProducerR\bproducer\x12\x17\n" +
+	"\ais_copy\x18\x06 \x01(\bR\x06isCopy\"\x8d\x05\n" +
 	"\fReadResponse\x128\n" +
 	"\x05batch\x18\x01 \x01(\v2 .anabranch.v1.ReadResponse.BatchH\x00R\x05batch\x12B\n" +
 	"\tcaught_up\x18\x02 \x01(\v2#.anabranch.v1.ReadResponse.CaughtUpH\x00R\bcaughtUp\x12H\n" +

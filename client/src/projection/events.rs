@@ -123,7 +123,8 @@ impl<'a, M: ReadModel> Follower<'a, M> {
         let (mut saved_at, mut looked_at) = (Instant::now(), Instant::now());
         let mut is_live = false;
         loop {
-            let events = batch(&mut subscription, &mut is_live).await.map_err(Halt::Store)?;
+            let (events, blocked_by) =
+                batch(&mut subscription, &mut is_live).await.map_err(Halt::Store)?;
             let cursor = encode(&subscription.cursor().expect("it began at a cursor").encode());
             if !events.is_empty()
                 || (cursor != self.place.cursor && saved_at.elapsed() >= SAVE_IDLE)
@@ -135,8 +136,13 @@ impl<'a, M: ReadModel> Follower<'a, M> {
                 return Err(Halt::Overtaken);
             }
             self.missing_since = None;
-            self.of.monitor.clear();
-            if is_live {
+            if blocked_by.is_empty() {
+                self.of.monitor.clear();
+            } else {
+                self.of.monitor.behind();
+                self.of.monitor.say(&format!("its next event waits for {}", blocked_by.join(", ")));
+            }
+            if is_live && blocked_by.is_empty() {
                 self.of.monitor.caught_up();
                 self.switch().await?;
             }
@@ -155,6 +161,7 @@ impl<'a, M: ReadModel> Follower<'a, M> {
         };
         let from = From::Cursor(cursor_in(decode(&self.place.cursor)?, *order)?);
         let subscribe = subscribe.filter(filter.clone()).upcast(*upcast).payloads_required(true);
+        let subscribe = subscribe.without_losers(!self.of.counts_losers);
         let patience = client.options().region_patience + PATIENCE;
         Ok(subscribe.from(from).give_up_after(patience).start())
     }
@@ -324,18 +331,19 @@ fn regional(saved: &str) -> Result<Cursor, ProjectionError> {
 async fn batch(
     subscription: &mut Subscription,
     is_live: &mut bool,
-) -> Result<Vec<Event>, ReadError> {
-    let mut events = Vec::new();
+) -> Result<(Vec<Event>, Vec<String>), ReadError> {
+    let (mut events, mut blocked) = (Vec::new(), Vec::new());
     let mut next = Some(subscription.next().await.expect("only an error ends a subscription"));
     while let Some(message) = next {
+        blocked.clear();
         match message? {
             Message::Event(event) => events.push(event),
             Message::CaughtUp => *is_live = true,
             Message::FellBehind => *is_live = false,
-            Message::Heartbeat { .. } => {}
+            Message::Heartbeat { blocked_by } => blocked = blocked_by,
         }
         next =
             (events.len() < BATCH).then(|| subscription.next().now_or_never()).flatten().flatten();
     }
-    Ok(events)
+    Ok((events, blocked))
 }

@@ -193,9 +193,19 @@ export class Client {
   async readWithCursor(options: CursorReadOptions): Promise<Pick<Batch, "events" | "cursor">> {
     check.cursorReadOptions("options", options);
     if (options.cursor && options.fromRevision != null) throw new TypeError("name a cursor or a revision, not both");
+    return this.collect(options, false);
+  }
+
+  /** @internal Returns the events for an update, each with its outcome if it can lose a conflict. */
+  history(options: ReadOptions): Promise<Pick<Batch, "events" | "cursor">> {
+    check.readOptions("options", options);
+    return this.collect({ ...options, payloadsRequired: true }, true);
+  }
+
+  private async collect(options: CursorReadOptions, withOutcomes: boolean): Promise<Pick<Batch, "events" | "cursor">> {
     const events: Event[] = [];
     let cursor = options.cursor ?? new Uint8Array();
-    for await (const batch of this.batches(options, options.backwards)) {
+    for await (const batch of this.batches(options, options.backwards, withOutcomes)) {
       for (const each of batch.events) events.push(toEvent(each));
       if (batch.cursor.length > 0) cursor = batch.cursor;
     }
@@ -211,7 +221,8 @@ export class Client {
     let cursor = options.cursor ?? new Uint8Array();
     const attempts = this.calls.attempts({ timeoutMs: Infinity });
     const request = () => ({
-      ...selection, ...payloads(options, attempts), follow: true, ...startOf({ ...options, cursor }),
+      ...selection, ...payloads(options, attempts), follow: true, withoutLosers: options.withoutLosers,
+      ...startOf({ ...options, cursor }),
     });
     const health = new Health();
     const gap = options.withHealth ? null : undefined;
@@ -450,7 +461,7 @@ export class Client {
   }
 
   private async *batches(
-    options: CursorReadOptions, withCursor = false,
+    options: CursorReadOptions, withCursor = false, withOutcomes = false,
   ): AsyncGenerator<{ events: Buffer[]; cursor: Buffer }> {
     const selection = toRequest(options);
     if (options.backwards) selection.direction = "DIRECTION_BACKWARDS";
@@ -458,7 +469,7 @@ export class Client {
     let maxEvents = options.limit ?? 0;
     // Revisions and regional positions differ between regions. Cursors and global positions do not.
     const attempts = this.calls.attempts({ only: options.fromRevision == null ? undefined : this.calls.regions.own });
-    const request = () => ({ ...selection, ...payloads(options, attempts), ...place, maxEvents, withCursor });
+    const request = () => ({ ...selection, ...payloads(options, attempts), ...place, maxEvents, withCursor, withOutcomes });
     for await (const frame of this.calls.stream(Events.Read, request, attempts)) {
       const events = frame.batch?.events ?? [];
       yield { events, cursor: frame.cursor };

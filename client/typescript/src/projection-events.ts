@@ -10,7 +10,7 @@ import { Copy, Failed, NO_NODE, type Tables } from "./projection-copy.js";
 import { DEAD_LETTERS, decoded, dotText, encoded, FORGOTTEN, type Place } from "./projection-rows.js";
 import type { Monitor } from "./projection-status.js";
 import { impatient } from "./projection-wait.js";
-import type { Batch, Event, LostEvents, Selection } from "./types.js";
+import type { Batch, Event, FollowOptions, LostEvents } from "./types.js";
 
 /** Least time between two looks for forgotten subjects. An idle subscription gets a batch each second. */
 const LOOK_EVERY_MS = 900;
@@ -28,7 +28,7 @@ const MISSING_FOR_NOW = {
 };
 
 export interface EventOptions<C> extends Pick<ProjectionOptions<C>, "apply" | "onError" | "undo" | "giveUpAfterMs" | "forget"> {
-  selection: Selection;
+  selection: FollowOptions;
 }
 
 interface Loss {
@@ -95,12 +95,17 @@ export class EventCopy<C extends Connection> extends Copy<C> {
   }
 
   /** Returns false if another copy has moved a cursor. */
-  private async take({ events, cursor, problem }: Batch, isLive: boolean): Promise<boolean> {
+  private async take({ events, cursor, problem, blockedBy }: Batch, isLive: boolean): Promise<boolean> {
     const failures: Failed[] = [];
     const hasEvents = events.length > 0;
     if (hasEvents) this.monitor.behindSinceMs = events.reduce((oldest, each) => Math.min(oldest, each.unixMs), Infinity);
     let isAhead = await this.advance(cursor, hasEvents ? this.apply(events, failures) : undefined);
     this.note(failures);
+    if (isAhead && blockedBy.length > 0) {
+      this.monitor.behindSinceMs ??= Date.now();
+      if (!problem) this.monitor.show({ reason: `its next event waits for ${blockedBy.join(", ")}` });
+      return true;
+    }
     if (isLive || !isAhead) this.monitor.behindSinceMs = undefined;
     isAhead &&= !isLive || (await this.switch());
     if (hasEvents || (isLive && !problem)) this.monitor.clear();

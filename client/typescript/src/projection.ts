@@ -33,6 +33,11 @@ export interface ProjectionOptions<C> extends TableOptions<C, Event>, Pick<Selec
   giveUpAfterMs?: number;
   /** Erases the data of a forgotten subject. */
   forget?: (db: C, subject: string) => unknown;
+  /**
+   * True: applies each event at once, even if it loses under a conflict policy. By default, an event that can lose waits
+   * until all regions hold it, and losers are left out.
+   */
+  countLosers?: boolean;
 }
 
 /**
@@ -108,8 +113,10 @@ export class Projection<C extends Connection> extends AnyProjection<C> {
 
   constructor(client: Client, name: string, options: ProjectionOptions<C>) {
     check.object("options", options);
-    const { connect, reset, apply, replaces: _replaces, switch: _switch, onError, undo, giveUpAfterMs, forget, ...selection } = options;
-    check.projectionOptions("options", { connect, reset, apply, ...selection });
+    const { connect, reset, apply, replaces: _replaces, switch: _switch, onError, undo, giveUpAfterMs, forget, ...others } = options;
+    check.projectionOptions("options", { connect, reset, apply, ...others });
+    const { countLosers, ...selected } = others;
+    const selection = { ...selected, withoutLosers: !countLosers };
     if (!["stop", "skip", "park"].includes(onError ?? "stop")) throw new TypeError("options.onError must be one of stop, skip, park");
     if (undo != null) check.callable("options.undo", undo);
     if (forget != null) check.callable("options.forget", forget);

@@ -10,8 +10,13 @@ export interface Folded<S> {
   state: S;
   firsts: Event[];
   last?: Event;
-  /** A subject can be forgotten at any time, and its stream would not show it. */
-  hasSubject?: boolean;
+  /** A subject can be forgotten at any time, and an outcome can change. The end of the stream would not show it. */
+  mayChange?: boolean;
+}
+
+/** Returns true if the event has a rival under a conflict policy, so that a later event can change its outcome. */
+export function isContested({ outcome }: Event): boolean {
+  return outcome != null && outcome !== "kept";
 }
 
 /** Folds the events of streams into states for `Client.update`, and keeps those that were used last. */
@@ -38,11 +43,11 @@ export class StateCache<S> {
   /** @internal */
   fold(events: Event[], folded: Folded<S> = { state: this.initial(), firsts: [] }): Folded<S> {
     for (const each of events) {
-      folded.state = this.evolve(folded.state, each);
+      if (each.outcome !== "lost") folded.state = this.evolve(folded.state, each);
       const isKnown = folded.firsts.some(({ dot }) => dot!.region === each.dot!.region && dot!.incarnation === each.dot!.incarnation);
       if (!isKnown) folded.firsts.push(each);
       folded.last = each;
-      folded.hasSubject ||= "$subject" in each.metadata;
+      folded.mayChange ||= "$subject" in each.metadata || isContested(each);
     }
     return folded;
   }
@@ -58,7 +63,7 @@ export class StateCache<S> {
 
   /** @internal */
   keep(folded: Folded<S>): void {
-    if (!folded.last || folded.hasSubject) return;
+    if (!folded.last || folded.mayChange) return;
     // A payload may keep a whole answer of the node in memory.
     const detached = (one: Event) => ({ ...one, payload: new Uint8Array(one.payload), json: () => null });
     const { stream } = folded.last;

@@ -132,6 +132,8 @@ export interface CursorReadOptions extends ReadOptions {
 export interface FollowOptions extends Selection {
   /** Cursor of a batch. It is refused if its selection left out events that this one wants. */
   cursor?: Uint8Array;
+  /** True: an event that can lose under a conflict policy waits until all regions hold it, and losers are left out. */
+  withoutLosers?: boolean;
   /** True: batches tell if the region is cut off. Empty ones then also come while no node answers. */
   withHealth?: boolean;
   /** True: without a cursor, it leaves out the events that exist when its first batch is requested. */
@@ -240,7 +242,7 @@ export interface Batch {
   cursor: Uint8Array;
   /** Sign that all existing events were delivered. */
   caughtUp: boolean;
-  /** Regions that the global order waits for. */
+  /** Regions that the global order waits for, or what an event waits for under `withoutLosers`. */
   blockedBy: string[];
   /** The client's name for the region that sent the batch, if it has one. */
   region?: string;

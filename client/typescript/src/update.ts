@@ -6,7 +6,7 @@ import * as check from "./checks.js";
 import type { Client } from "./client.js";
 import { Conflict } from "./errors.js";
 import { Retention } from "./rpc.js";
-import { type Folded, StateCache } from "./states.js";
+import { type Folded, isContested, StateCache } from "./states.js";
 import type { Appended, AppendOptions, Decide, Event, EventQuery, ReadOptions, UpdateOptions } from "./types.js";
 
 type Options = UpdateOptions & { cache?: StateCache<any> };
@@ -35,7 +35,7 @@ export async function update(
     const folded = cache?.fold(history, resumed);
     let events;
     try {
-      events = await decide(folded ? folded.state : history);
+      events = await decide(folded ? folded.state : history.filter((each) => each.outcome !== "lost"));
     } finally {
       if (folded) cache?.keep(folded);
     }
@@ -54,18 +54,14 @@ export async function update(
 
 function queryReader(client: Client, query: EventQuery, { upcast, strict }: UpdateOptions): Reader {
   return async () => {
-    const { events, cursor } = await client.readWithCursor({ query, upcast, payloadsRequired: true });
+    const { events, cursor } = await client.history({ query, upcast });
     return [events, { condition: { query, after: cursor, strict } }];
   };
 }
 
 function streamReader(client: Client, calls: Calls, stream: string, { upcast, expectElsewhere, cache }: Options): Reader {
   const { regions } = calls;
-  const read = async (options: ReadOptions = {}) => {
-    const events: Event[] = [];
-    for await (const each of client.read({ stream, upcast, payloadsRequired: true, ...options })) events.push(each);
-    return events;
-  };
+  const read = async (options: ReadOptions = {}) => (await client.history({ stream, upcast, ...options })).events;
   /** Returns the events after those of a state, unless some of those are lost or deleted. */
   const readAfter = async ({ firsts: [first, ...others], last }: Folded<unknown>) => {
     // A read from a revision stays in the own region.
@@ -74,8 +70,9 @@ function streamReader(client: Client, calls: Calls, stream: string, { upcast, ex
       if (!isSame((await read({ fromRevision: each.revision, limit: 1 }))[0], each)) return undefined;
     }
     const [known, ...newer] = await read({ fromRevision: last!.revision });
-    // A deletion may have come after the first reads.
-    return isSame(known, last!) && !newer.some((each) => each.type.startsWith("$")) ? newer : undefined;
+    // A deletion may have come after the first reads, and an event of the state may have lost.
+    const isStale = newer.some((each) => each.type.startsWith("$") || isContested(each));
+    return isSame(known, last!) && !isStale ? newer : undefined;
   };
   let seenBefore: number | undefined;
   return async () => {
@@ -96,7 +93,7 @@ function streamReader(client: Client, calls: Calls, stream: string, { upcast, ex
 }
 
 function isSame(one: Event | undefined, other: Event): boolean {
-  const fields = ["id", "type", "region", "unixMs", "revision", "position"] as const;
+  const fields = ["id", "type", "region", "unixMs", "revision", "position", "outcome"] as const;
   return !!one && fields.every((each) => one[each] === other[each]) && Buffer.compare(one.payload, other.payload) === 0;
 }
 

@@ -172,6 +172,7 @@ fn an_append_within_the_limits_always_fits_into_a_message() {
             producer: Some(tag.into()),
             regions: u32::MAX,
             regions_deadline_ms: u32::MAX,
+            regional_checks: false,
             own_rights_only: true,
             session_token: vec![1; SESSION_TOKEN_BYTES].into(),
             session_deadline_ms: u32::MAX,

@@ -14,7 +14,7 @@ pub use holders::{Holders, InvalidHolders};
 pub use id::EventId;
 pub use label::{Labels, SaltSeed};
 pub use placeholder::{WITHHELD, placeholder_json};
-pub use request::{ContentHash, ProducerTag, Request, RequestRef};
+pub use request::{ContentHash, ProducerTag, Request, RequestRef, RetryKey};
 pub use spare::Spare;
 
 use std::collections::BTreeMap;

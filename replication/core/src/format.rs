@@ -11,6 +11,8 @@ impl Format {
     pub const BASE: Self = Self(2);
     /// Oldest format in which this release writes events, and which every peer must read.
     pub const FLOOR: Self = Self(5);
+    /// First format in which a check needs a home or a policy, and in which readers get one copy of a retried event.
+    pub const SAFE_DEFAULTS: Self = Self(6);
     /// Newest format that this release reads.
     pub const NEWEST: Self = Self(6);
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// All modules, from the ground up. A module may import only those before it. Tests may import any.
 const ORDER: &str = "
-    opaque planted errors codec json durations stamp format id context system lww
+    opaque planted errors codec json durations stamp format id context twins system lww
     happened fingerprint event query subject timer submission chain signature digest bundle signing
     declared aggregate rights conflict class prepared groups limits refusal cursor feed residency topic retention atlas
     command region claim order compare import kafka purge sequencer shard";

@@ -71,6 +71,7 @@ mod submission;
 pub mod system;
 pub mod timer;
 pub mod topic;
+pub mod twins;
 
 pub use bundle::{Bundle, Chain};
 pub use codec::DecodeError;

@@ -36,6 +36,18 @@ macro_rules! bugs {
 }
 
 bugs! {
+    /// Where several regions write, a check is accepted without a home or a policy (law 7).
+    CheckHoldsOnlyHere = "check-holds-only-here",
+    /// A reader skips a copy only if its twin is earlier in this region, whatever its cursor covers (law 2).
+    TwinOfCursorIgnored = "twin-of-cursor-ignored",
+    /// A reader gets every copy of a retried event (law 2).
+    EveryCopyDelivered = "every-copy-delivered",
+    /// A group hands out a copy although it has passed the twin (law 2).
+    GroupGetsEveryCopy = "group-gets-every-copy",
+    /// An event id that has left the memory of requests is not looked for in the log (law 2).
+    StoredIdNotSearched = "stored-id-not-searched",
+    /// A subscription without losers does not wait for the other regions (law of projections under a policy).
+    LoserProjected = "loser-projected",
     /// A gap reaches across a retained event of the global order (law of purging).
     GapSpansSurvivor = "gap-spans-survivor",
     /// A gap reaches across an event in a part that the purge does not rewrite (law of purging).

@@ -28,6 +28,7 @@
 
 mod adopt;
 mod checkpoint;
+mod checks;
 mod counters;
 mod finality;
 mod groups;
@@ -74,6 +75,7 @@ use crate::retention::{self, Retention};
 use crate::rights::Rights;
 use crate::stamp::Stamp;
 use crate::system::SystemStream;
+use crate::twins::{Twin, Twins};
 use requests::{Ids, Requests};
 use signatures::Signatures;
 use streams::{LastRevisions, Place, Streams};
@@ -223,6 +225,7 @@ pub struct Region {
     residency: Rules,
     access: Access,
     signatures: Signatures,
+    twins: Twins,
     /// Place up to which the global order is known to be complete. It only rises.
     watermark: Stamp,
     /// Newest change of the members after which no region was parked and every member's word counted.
@@ -251,6 +254,12 @@ impl Region {
 
     /// Applies one command, or refuses it and changes nothing.
     pub fn apply(&mut self, command: &Command) -> Outcome {
+        self.apply_noting(command, &mut Vec::new())
+    }
+
+    /// Does the same as [`apply`](Self::apply). Adds to `alike` the positions of the remembered requests that share a retry key
+    /// with an imported one. Their events may be [twins](Self::pair).
+    pub fn apply_noting(&mut self, command: &Command, alike: &mut Vec<u64>) -> Outcome {
         let before = self.position;
         let result = match command {
             Command::Genesis { origin, members, shards, secret } => self
@@ -258,7 +267,7 @@ impl Region {
                 .and_then(|()| secret.iter().try_for_each(|secret| self.sign(secret))),
             Command::Local { position, placed } => self.local(*position, placed),
             Command::Import { position, bundles, digests } => {
-                self.import(*position, bundles, digests)
+                self.import(*position, bundles, digests, alike)
             }
             Command::Close { stamp } => self.close(*stamp),
             Command::Renew { incarnation } => self.renew(*incarnation),
@@ -319,7 +328,7 @@ impl Region {
             return Err(Refused::Context { origin: own, first: bundle.first() });
         }
         self.check_position(position)?;
-        self.take_in(std::slice::from_ref(placed))
+        self.take_in(std::slice::from_ref(placed), &mut Vec::new())
     }
 
     fn import(
@@ -327,6 +336,7 @@ impl Region {
         position: u64,
         bundles: &[PlacedBundle],
         digests: &[Digest],
+        alike: &mut Vec<u64>,
     ) -> Result<(), Refused> {
         self.identity()?;
         // Heads as they become while the bundles are checked one by one. The state itself stays
@@ -358,7 +368,7 @@ impl Region {
             }
         }
         self.check_position(position)?;
-        self.take_in(bundles)?;
+        self.take_in(bundles, alike)?;
         digests.iter().for_each(|digest| self.hear(digest.clone()));
         Ok(())
     }
@@ -426,7 +436,7 @@ impl Region {
 
     /// Adds bundles whose headers were checked. If a revision is wrong, refuses them and changes
     /// nothing.
-    fn take_in(&mut self, bundles: &[PlacedBundle]) -> Result<(), Refused> {
+    fn take_in(&mut self, bundles: &[PlacedBundle], alike: &mut Vec<u64>) -> Result<(), Refused> {
         let bodies: Vec<_> = bundles.iter().map(|placed| placed.bundle.look()).collect();
         let named = bundles.iter().zip(&bodies).flat_map(|(placed, requests)| {
             let events = requests.iter().flat_map(|request| &request.events);
@@ -435,7 +445,7 @@ impl Region {
         let mut places = self.streams.claim(named)?.into_iter();
         for (placed, requests) in bundles.iter().zip(&bodies) {
             let claimed = placed.revisions.iter().copied().zip(&mut places);
-            self.take_in_bundle(&placed.bundle, requests, claimed);
+            self.take_in_bundle(&placed.bundle, requests, claimed, alike);
         }
         Ok(())
     }
@@ -446,6 +456,7 @@ impl Region {
         bundle: &Bundle,
         requests: &[RequestRef<'_>],
         mut claimed: impl Iterator<Item = (u64, Place)>,
+        alike: &mut Vec<u64>,
     ) {
         let seed = fingerprint::origin_seed(bundle.origin());
         let own = self.identity.as_ref().is_some_and(|id| id.origin == *bundle.origin());
@@ -482,7 +493,7 @@ impl Region {
             };
             if own || !planted::is(Bug::ImportsNotRemembered) {
                 let now = self.last_stamp.max(bundle.stamp());
-                self.requests.record(request.producer, ids, receipt, now);
+                alike.extend(self.requests.record(request.producer, ids, receipt, now));
             }
         }
         let held = self.frontier.seq(bundle.origin());
@@ -799,6 +810,24 @@ impl Region {
     /// Returns how far back retries are recognised.
     pub fn remembered(&self) -> Remembered {
         self.requests.remembered()
+    }
+    /// Returns a position from which on no request is forgotten.
+    pub fn remembers_from(&self) -> u64 {
+        self.requests.remembers_from()
+    }
+    /// Returns true if requests are forgotten, or soon may be.
+    pub fn may_forget(&self) -> bool {
+        self.requests.may_forget()
+    }
+    /// Returns the events that a retry has written in several regions.
+    pub fn twins(&self) -> &Twins {
+        &self.twins
+    }
+    /// Notes that `later`, with this revision in its stream, is a copy of `earlier`. The caller has compared them in the log.
+    pub fn pair(&mut self, earlier: Twin, later: Twin, stream: &str, revision: u64) {
+        assert!(earlier.position < later.position, "a copy follows its twin");
+        assert!(self.frontier.covers_dot(&later.dot), "twins are applied");
+        self.twins.pair(earlier, later, stream, revision);
     }
     /// Returns the seconds since 1970 in which the remembered requests are stamped, in rising order. Looks at all requests.
     pub fn busy_seconds(&self) -> Vec<u64> {

@@ -22,6 +22,7 @@ mod retention;
 mod revisions;
 mod terms;
 mod timers;
+mod unprotected;
 mod vote;
 
 use std::collections::BTreeMap;
@@ -90,6 +91,8 @@ pub enum Verdict {
     /// The cursor of its condition is too far behind, or a deletion lies beyond it. Search the applied log, move the
     /// cursor, and submit it again with [`Finding::Guards`].
     Unsearched(Box<Submission>),
+    /// All its events have ids, and other requests have some of them. Compare those events in the log, and submit the rest.
+    Overlaps(Box<Submission>),
 }
 
 /// Command with its number.
@@ -234,7 +237,15 @@ impl Sequencer {
             }
             // The first attempt may have been resident, whatever the rules are now. The caller compares its payloads.
             let blind = submission.request.blind_hash();
-            return self.known(region, &submission.request, blind, first_sent).unwrap_or(verdict);
+            return match self
+                .known(region, &submission.request, blind, first_sent)
+                .unwrap_or(verdict)
+            {
+                Verdict::Refused(Refusal::IdReused { .. }) if submission.request.is_divisible() => {
+                    Verdict::Overlaps(Box::new(submission))
+                }
+                verdict => verdict,
+            };
         }
         // This comes before homes, so an excluded region does not carry the append.
         let residents = match self.residents(region, &submission) {
@@ -244,6 +255,9 @@ impl Sequencer {
         let length = |stream: &str| self.next_revision(region, stream);
         let strays = || crate::kafka::kind::forbids(region, &submission, length);
         if let Some(refusal) = self.forbids(region, &submission).or_else(strays) {
+            return Verdict::Refused(refusal);
+        }
+        if let Some(refusal) = self.unprotected(region, &submission) {
             return Verdict::Refused(refusal);
         }
         match self.check_condition(region, &mut submission, found, draft) {
@@ -346,7 +360,11 @@ impl Sequencer {
                 Expected::Any => false,
                 Expected::NoStream => events != 0,
                 Expected::Exists => events == 0 && !planted::is(Bug::ExistsUnchecked),
-                Expected::Revision(revision) => revision.checked_add(1) != Some(events),
+                // Readers do not get the copies at the end of a stream, so they cannot know their revisions.
+                Expected::Revision(revision) => {
+                    revision >= events
+                        || revision + 1 < region.twins().shown_end(&expectation.stream, events)
+                }
             }
         };
         let wrong = |expectation: &Expectation| WrongRevision {

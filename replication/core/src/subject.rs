@@ -34,7 +34,7 @@ impl<'a> EventRef<'a> {
     }
 
     /// Returns the subject in the metadata, even if the payload is withheld.
-    pub(crate) fn named_subject(&self) -> Option<&'a str> {
+    pub fn named_subject(&self) -> Option<&'a str> {
         self.metadata().find_map(|(key, value)| (key == SUBJECT).then_some(value))
     }
 }

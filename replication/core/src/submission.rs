@@ -38,6 +38,8 @@ pub struct Submission {
     pub condition: Option<Box<Condition>>,
     /// Time since it was first sent. `None` if this is the first attempt.
     pub first_sent: Option<Duration>,
+    /// True if its expectations and its condition need to hold only in this region. They then need no home and no policy.
+    pub regional_checks: bool,
 }
 
 impl From<Event> for Submission {
@@ -50,7 +52,8 @@ impl From<Event> for Submission {
 impl From<Request> for Submission {
     /// Appends without conditions, as a first attempt.
     fn from(request: Request) -> Self {
-        Self { request, expectations: Vec::new(), condition: None, first_sent: None }
+        let expectations = Vec::new();
+        Self { request, expectations, condition: None, first_sent: None, regional_checks: false }
     }
 }
 

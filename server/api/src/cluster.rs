@@ -1,5 +1,6 @@
 //! The service `anabranch.v1.Cluster`.
 
+mod checks;
 mod majority;
 mod survey;
 mod upgrade;
@@ -66,7 +67,7 @@ impl Cluster for Api {
         if !request.get_ref().finalize {
             return Ok(Response::new(self.upgrade_status().await));
         }
-        let finalizing = self.finalize(request.metadata());
+        let finalizing = self.finalize(request.metadata(), request.get_ref().strict_checks);
         if was_forwarded(request.metadata()) {
             return finalizing.await;
         }
@@ -180,7 +181,12 @@ impl Api {
         let gossip =
             self.gateway.gossip().ok_or_else(|| not_leader("this node is starting", None))?;
         let hold_timers = message.hold_timers;
+        // The other shards follow the first one.
+        let has_chosen = message.strict_checks || message.shard > 0;
         let goal = goal(message)?;
+        if !has_chosen {
+            shard.state().region(|state| checks::before_change(state, &region, &goal))?;
+        }
         let write = async |record: anabranch_core::Event| {
             let call = Call::new(self.gateway.own_pass(), Some(within / 2)).checked().to(shard);
             self.gateway.append(call, Submission::from(record).into()).await

@@ -9,9 +9,10 @@ use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::conflict::{Breach, Declaration, Policy, RESOLVED, Resolution};
 use anabranch_core::context::Scope;
 use anabranch_core::declared::Declare;
-use anabranch_core::event::category;
 use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, RegionName, SessionToken, ShardId};
+use anabranch_core::{Region, class};
+use anabranch_engine::gateway::Shards;
 use anabranch_engine::gateway::cursors::stamped;
 use anabranch_engine::gateway::read::covering;
 use anabranch_engine::gateway::{Pass, seen_in};
@@ -38,6 +39,9 @@ use super::refusal::{of_conflict, write_lost};
 use super::rules::in_each;
 use super::scope;
 use super::withheld::until_sealed;
+
+/// Longest time that the call which sets a policy waits for the other regions.
+const SPREAD_WITHIN: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
 impl Service for Api {
@@ -129,14 +133,17 @@ impl Service for Api {
     ) -> Result<Response<v1::SetPolicyResponse>, Status> {
         let message = request.get_ref();
         let category = self.name("category", message.category.clone())?;
-        self.check(&request, &Verb::Declare.on(Streams::Category(category)))?;
+        self.check(&request, &Verb::Declare.on(Streams::Category(category.clone())))?;
         let policy = policy(&message.policy, &message.regions)?;
+        check_policy_name(self.gateway.shards().first(), &category, &policy)?;
         let set_in = |shard| {
             let (request, policy) = (&request, &policy);
             let set = move |end| self.set_policy_in(shard, request, policy.clone(), end);
             in_turn::<Declaration, _, _>(shard, &message.category, set)
         };
-        in_each(self.shards_of_rules(), set_in).await
+        let set = in_each(self.shards_of_rules(), set_in).await?;
+        await_spread(self.gateway.shards()).await;
+        Ok(set)
     }
 
     async fn policies(
@@ -391,10 +398,10 @@ fn sources_of(listed: &[Shown]) -> Vec<Target> {
     let mut streams = BTreeSet::new();
     for Shown { conflict, breach, .. } in listed {
         streams.insert(conflict.stream.to_string());
-        streams.insert(Declaration::stream_of(category(&conflict.stream)));
         streams.extend(breach.as_ref().map(|breach| breach.by.stream.clone()));
     }
-    streams.into_iter().map(Target::Stream).collect()
+    let policies = (!listed.is_empty()).then(|| Target::Category(Declaration::CATEGORY.to_owned()));
+    streams.into_iter().map(Target::Stream).chain(policies).collect()
 }
 
 /// Returns a cursor that depends only on the `given` events, unless it stands among the breaches of one event.
@@ -457,6 +464,26 @@ impl Feed {
                 }
             }
         }
+    }
+}
+
+/// Refuses a name that no stream has, and a deciding pattern that nodes of the last release would ignore.
+fn check_policy_name(shard: &Shard, name: &str, policy: &Policy) -> Result<(), Status> {
+    crate::read::check_category(name)?;
+    let decides = class::is_pattern(name) && *policy != Policy::KeepAll;
+    if decides && !shard.state().region(Region::has_safe_defaults) {
+        let problem =
+            "is a pattern, which can only have keep-all until `anabranch upgrade finalize`";
+        return Err(precondition("category", problem, 0, 0));
+    }
+    Ok(())
+}
+
+/// Gives the other regions a moment to get a new policy. Until they have it, they refuse the checks that it allows.
+async fn await_spread(shards: &Shards) {
+    let deadline = Instant::now() + SPREAD_WITHIN;
+    for shard in shards.iter() {
+        shard.await_heard_by_all(deadline).await;
     }
 }
 

@@ -35,7 +35,7 @@ use tonic::Status;
 use super::Api;
 use super::concurrency::Annotating;
 use super::refusal::of_read;
-use super::sources::{add_source, sources};
+use super::sources::{add_source, sources_in};
 use super::withheld::until_sealed;
 
 /// Frames on their way to a caller.
@@ -48,6 +48,7 @@ pub(super) struct Extras {
     annotating: Option<Annotating>,
     with_sources: bool,
     with_producers: bool,
+    without_losers: bool,
 }
 
 impl Api {
@@ -64,15 +65,20 @@ impl Api {
     ) -> Result<Frames, Status> {
         let v1::ReadRequest { with_conflicts, with_sources, upcast, with_cursor, runs, .. } =
             request;
+        let v1::ReadRequest { with_outcomes, without_losers, .. } = request;
         let mut spec = self.spec(request)?;
+        if without_losers && !spec.follow {
+            let problem = "may wait for other regions, and needs `follow`; or use `with_outcomes`";
+            return Err(invalid("without_losers", problem, 0, 0));
+        }
         // KurrentDB's `$ce-a-b` comes with a filter, and is not found.
         if let (Target::Category(name), None) = (&spec.target, &filter) {
             check_category(name)?;
         }
         spec.filter = filter.unwrap_or(spec.filter);
-        spec.runs = !with_conflicts && !with_sources && !upcast;
-        let annotating = with_conflicts.then_some(Annotating {
-            order: spec.order,
+        spec.runs = !(with_conflicts || with_outcomes || without_losers || with_sources || upcast);
+        let annotating = (with_conflicts || with_outcomes).then_some(Annotating {
+            order: with_conflicts.then_some(spec.order),
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
         });
         let scope = super::scope::of_spec(&spec, upcast);
@@ -82,7 +88,7 @@ impl Api {
         let first =
             (with_cursor && is_backwards).then(|| self.end_of(&spec, &scope)).transpose()?;
         let with_producers = pass.may(&Rule::OPERATE);
-        let extras = Extras { scope, annotating, with_sources, with_producers };
+        let extras = Extras { scope, annotating, with_sources, with_producers, without_losers };
         let follows = spec.follow;
         if follows {
             self.gateway.check_not_sealed().map_err(refusal_status)?;
@@ -99,7 +105,7 @@ impl Api {
             let frames = self.upcast_by_type(Arc::clone(&pass), spec, extras, trace).await?;
             return Ok(guarded(pass, frames));
         }
-        let reader = self.gateway.read(&pass, spec).await.map_err(not_read)?;
+        let reader = self.begin_reading(&pass, spec, &extras).await?;
         let reader = if runs { reader } else { reader.with_short_runs() };
         let frames = guarded(pass, self.frames(reader, extras, trace));
         if !upcast {
@@ -107,6 +113,17 @@ impl Api {
         }
         let api = self.clone();
         Ok(frames.and_then(move |frame| api.clone().upcast_frame(frame)).boxed())
+    }
+
+    #[anabranch_base::boxed]
+    pub(super) async fn begin_reading(
+        &self,
+        pass: &Pass,
+        spec: Spec,
+        extras: &Extras,
+    ) -> Result<Reading, Status> {
+        let reading = self.gateway.read(pass, spec).await.map_err(not_read)?;
+        Ok(if extras.without_losers { reading.without_losers(&self.gateway) } else { reading })
     }
 
     /// Returns the frame with the cursor of a backward read. Call it before the reader opens, so that the read begins at
@@ -244,6 +261,7 @@ impl Api {
             session_wait: self.session_wait(request.session_deadline_ms),
             runs: request.runs,
             payloads_required: request.payloads_required,
+            with_copies: request.with_copies,
             heartbeat,
         };
         spec.check().map_err(of_read)?;
@@ -348,9 +366,7 @@ pub(super) async fn answer(
     };
     let sources = match &frame.content {
         Content::Batch(events) if extras.with_sources => {
-            let places =
-                |shard: &Shard| shard.state().region(|region| region.membership().places().clone());
-            sources(events, &Vec::from_iter(shards.iter().map(places)), extras.with_producers)
+            sources_in(shards, events, extras.with_producers)
         }
         _ => Vec::new(),
     };

@@ -1,12 +1,15 @@
 //! Sources of events: the facts that an export needs to compute aggregates again, and to keep payloads in their holders.
 
 use anabranch_core::Dot;
+use anabranch_core::ReadOrder;
 use anabranch_core::aggregate::identity;
 use anabranch_core::atlas::members::Places;
 use anabranch_core::residency::Holders;
+use anabranch_engine::gateway::Shards;
 use anabranch_engine::gateway::validate::HOLDERS_KEY;
+use anabranch_engine::shard::Shard;
 use anabranch_proto::v1;
-use anabranch_views::read::Delivered;
+use anabranch_views::read::{Delivered, is_later_copy};
 
 /// Returns the source and the holders of each event. Decodes a bundle once for all neighbours that are in it. `places` has
 /// those of each shard. Whoever knows the id of a producer can fence it, so only operators get the `producers`.
@@ -37,12 +40,32 @@ pub(super) fn sources(
                     .of(&dot.origin, dot.seq, bundle.stamp())
                     .0,
                 index: nth,
+                is_copy: false,
                 producer: request.producer.filter(|_| producers).map(Into::into),
             };
             sources.push((source, placed.event.holders()));
         }
     }
     sources
+}
+
+/// Does the same as [`sources`] for the events of a running node, and marks the copies.
+pub(super) fn sources_in(
+    shards: &Shards,
+    events: &[Delivered],
+    producers: bool,
+) -> Vec<(v1::Source, Option<Holders>)> {
+    let states = Vec::from_iter(shards.iter().map(Shard::state));
+    let places =
+        states.iter().map(|state| state.region(|region| region.membership().places().clone()));
+    let mut all = sources(events, &Vec::from_iter(places), producers);
+    for ((source, _), Delivered { event, global_position }) in all.iter_mut().zip(events) {
+        let order = global_position.map_or(ReadOrder::Regional, |_| ReadOrder::Global);
+        let state = states[usize::from(event.origin().shard.0)];
+        source.is_copy =
+            state.region(|region| is_later_copy(region, event.origin(), event.seq(), order));
+    }
+    all
 }
 
 /// Puts one result of [`sources`] into the message of its event.

@@ -180,6 +180,7 @@ impl Writer<'_> {
             };
             let mut exact = batch.clone();
             let expected = end.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
+            exact.submission.regional_checks = true;
             exact.submission.expectations.push(Expectation { stream: stream.clone(), expected });
             since = Some(Instant::now());
             let last = match self.append(exact).await {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use anabranch_core::kafka::kind::{adds_partition, log_partitions};
 use anabranch_core::kafka::{Code, HOLE, topic_stream};
-use anabranch_core::{DecodeError, Dot};
+use anabranch_core::{DecodeError, Dot, ReadOrder};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{BundleRef, PlacedEvent, StoreError};
 use anabranch_views::offsets::NotBuilt;
@@ -57,6 +57,16 @@ pub(super) fn unreadable(error: StoreError) -> Code {
 
 pub(super) fn damaged(bundle: &BundleRef) -> impl Fn(DecodeError) -> Code {
     |source| unreadable(StoreError::Undecodable { entry: bundle.entry, source })
+}
+
+impl Partition {
+    /// Returns the order that its offsets follow.
+    pub(super) fn order(&self) -> ReadOrder {
+        match self {
+            Self::Log(_) => ReadOrder::Regional,
+            Self::Category(..) => ReadOrder::Global,
+        }
+    }
 }
 
 impl Kafka {

@@ -210,7 +210,8 @@ impl<'a> Reading<'a> {
                 Partition::Category(..) => !adds_partition(event.stream, event.kind),
             };
             if is_record
-                && let Some(plain) = payload(kafka.state(), bundle, &event).map_err(unreadable)?
+                && let Some(plain) =
+                    payload(kafka.state(), bundle, &event, partition.order()).map_err(unreadable)?
             {
                 let value = match &plain {
                     Plain::AsStored => Some(event.payload),

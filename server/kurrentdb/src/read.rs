@@ -10,8 +10,6 @@ use anabranch_api::runs::Run;
 use anabranch_base::admission::Account;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::conflict::Declaration;
-use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED, settings_of};
@@ -320,10 +318,9 @@ impl KurrentDb {
             }
         });
         // By age alone, the winner of a conflict could be hidden before its loser. The leader deletes them together.
-        let policies = Declaration::stream_of(category(stream));
         let until_ms = rule
             .max_age_ms
-            .filter(|_| self.state().region(|region| region.stream(&policies).is_none()))
+            .filter(|_| self.state().region(|region| !region.has_policy(category(stream))))
             .map_or(0, |age| self.gateway().clock().unix_ms().saturating_sub(age.get()));
         let Some(most) = rule.max_events else {
             return Ok(Overdue { too_many: Context::new(), until_ms });

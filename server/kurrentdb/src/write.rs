@@ -239,9 +239,12 @@ impl KurrentDb {
     ) -> Result<Written, Fault> {
         let mut expectations = self.first_expectations(&checks).await?;
         let spare = Spare::of(&events);
+        // Expectations that stand for such checks are this protocol's own.
+        let regional_checks =
+            checks.iter().all(|on| matches!(on.expected, Expected::Any | Expected::Exists));
         loop {
             let request = Request { producer: None, events };
-            let submission = Submission { expectations, ..request.into() };
+            let submission = Submission { expectations, regional_checks, ..request.into() };
             let within = Some(deadline.saturating_duration_since(Instant::now()));
             let failed = match self
                 .gateway()

@@ -8,7 +8,8 @@
 //! is the payload, byte for byte as written in the file. A payload that is not valid JSON is written as
 //! `data_hex` instead. `metadata` holds text pairs and is optional. So are `ms`, the milliseconds after `time`,
 //! `region`, `time`, `tags` and `id`. An export also writes the [`Source`] of each event, and the `holders` of a
-//! resident one.
+//! resident one. A further copy of a retried event is no event for other tools, but an import needs it for the aggregates. So its
+//! line is `{"copy":{…}}`.
 
 mod exported;
 mod fields;
@@ -42,7 +43,7 @@ pub use holders::take_holders;
 use objects::Objects;
 use rows::Rows;
 use scanner::{Problem, Scanner};
-pub use source::Source;
+pub use source::{Source, parse_id};
 pub(crate) use source::{dot_text, parse_dot};
 use table::Table;
 
@@ -74,6 +75,8 @@ pub struct Entry {
     pub holders: Option<Holders>,
     /// Source of the event, if it was exported.
     pub source: Option<Source>,
+    /// True if a retry has written the event in several regions, and an earlier line has it.
+    pub is_copy: bool,
 }
 
 impl Entry {
@@ -320,6 +323,7 @@ impl HistoryWriter {
     /// [`HistoryError::Write`].
     pub fn write(&mut self, entry: &Entry) -> Result<(), HistoryError> {
         let written = match &mut self.writer {
+            Sealing::Table(_) if entry.is_copy => Ok(()),
             Sealing::Table(table) => table.add(entry).map_err(io::Error::other),
             Sealing::Plain(plain) => plain.write_all(&render(entry)),
             Sealing::Gzip(gzip) => gzip.write_all(&render(entry)),
@@ -383,6 +387,9 @@ fn render(entry: &Entry) -> Vec<u8> {
         source: entry.source.clone(),
     };
     let mut text = serde_json::to_vec(&line).expect("texts and numbers have a JSON form");
+    if entry.is_copy {
+        text = [br#"{"copy":"#, &text[..], b"}"].concat();
+    }
     text.push(b'\n');
     text
 }

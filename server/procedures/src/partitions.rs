@@ -116,6 +116,7 @@ pub async fn append(
     expectations
         .into_iter()
         .fold(append, |append, on| append.expect_of(on.stream, on.expected))
+        .regional_checks(true)
         .await?;
     Ok(())
 }

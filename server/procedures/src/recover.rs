@@ -86,7 +86,7 @@ pub async fn run(
     }
     let after = From::Cursor(Cursor { order: Order::Regional, context: tail.kept.clone() });
     let read = || Source {
-        events: sealed.read_all().with_sources().from(after.clone()).events(),
+        events: sealed.read_all().with_sources().with_copies().from(after.clone()).events(),
         origins: &origins,
         appends: Appends::default(),
     };
@@ -277,7 +277,7 @@ async fn lost_commits(
         if lost.stream.starts_with(TRANSACTION_PREFIX) && known.insert(lost.stream.clone()) {
             // This state precedes the lost event, even if that is a whole state too.
             let whole = lost.revision.saturating_sub(1) / WHOLE_EVERY * WHOLE_EVERY;
-            let read = sealed.read_stream(&lost.stream).from(From::Revision(whole));
+            let read = sealed.read_stream(&lost.stream).with_copies().from(From::Revision(whole));
             let kept = read.limit(WHOLE_EVERY).collect().await?;
             for one in kept.iter().filter(|one| one.revision < lost.revision) {
                 commits.note(&one.stream, &one.kind, &one.payload, None);

@@ -30,7 +30,7 @@ fn submission() -> Submission {
         payload: vec![b'.'; 500].into(),
     };
     let request = Request { producer: None, events: vec![event] };
-    Submission { request, expectations: Vec::new(), condition: None, first_sent: None }
+    Submission::from(request)
 }
 
 async fn start(config: &Config, disk: &MemoryDisk) -> Node {

@@ -16,12 +16,7 @@ fn tagged(region: usize, sequence: u64) -> Submission {
     let producer = Some(ProducerTag { id: ProducerId([region as u8; 16]), epoch: 1, sequence });
     let named = |n: u64| event(&format!("cart-{}", (sequence + n) % 7), &format!("{region}/{n}"));
     let events = (0..EVENTS).map(named).collect();
-    Submission {
-        request: Request { producer, events },
-        expectations: Vec::new(),
-        condition: None,
-        first_sent: None,
-    }
+    Submission::from(Request { producer, events })
 }
 
 /// All answers that a reader can get from a region.

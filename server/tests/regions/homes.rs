@@ -24,8 +24,7 @@ const US: usize = 2;
 impl World {
     pub async fn ask(&self, region: usize, event: Event) -> Result<Appended, AppendError> {
         let request = Request { producer: None, events: vec![event] };
-        let submission =
-            Submission { request, expectations: Vec::new(), condition: None, first_sent: None };
+        let submission = Submission::from(request);
         self.shard(region).append(submission, 1, SOON).await
     }
 
@@ -39,7 +38,13 @@ impl World {
         let request = Request { producer: None, events: vec![event(stream, "x")] };
         self.shard(region)
             .append(
-                Submission { request, expectations, condition: None, first_sent: None },
+                Submission {
+                    request,
+                    expectations,
+                    condition: None,
+                    first_sent: None,
+                    regional_checks: false,
+                },
                 1,
                 SOON,
             )

@@ -121,6 +121,7 @@ async fn of_many_writers_that_expect_no_stream_one_succeeds() {
             expectations: vec![expectation],
             condition: None,
             first_sent: None,
+            regional_checks: false,
             request: anabranch_core::Request {
                 producer: None,
                 events: vec![event("name-x", &n.to_string())],

@@ -85,12 +85,7 @@ pub fn event(stream: &str, payload: &str) -> Event {
 
 pub fn submission(stream: &str, payload: &str) -> Submission {
     let events = vec![event(stream, payload)];
-    Submission {
-        request: Request { producer: None, events },
-        expectations: Vec::new(),
-        condition: None,
-        first_sent: None,
-    }
+    Submission::from(Request { producer: None, events })
 }
 
 impl World {

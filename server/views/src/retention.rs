@@ -14,8 +14,6 @@ mod winners;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use anabranch_core::conflict::Declaration;
-use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::{Head, Region};
@@ -114,8 +112,11 @@ impl Sweeper {
                 *self = Self { rules, ..Self::default() };
             }
             // Another policy may spare fewer events.
-            let policies = |scope: &Scope| region.stream(&Declaration::stream_of(scope.category()));
-            if self.rules.keys().filter_map(policies).any(|head| head.last_position >= self.counted)
+            let policies =
+                self.rules.keys().flat_map(|scope| region.policy_streams(scope.category()));
+            if policies
+                .filter_map(|stream| region.stream(&stream))
+                .any(|head| head.last_position >= self.counted)
             {
                 self.counted = 0;
             }

@@ -350,6 +350,7 @@ class Client:
         with_health: bool = False,
         payloads_required: bool | None = None,
         from_end: bool = False,
+        without_losers: bool = False,
     ) -> Generator[Batch, None, None]:
         """Yields existing and new events, from the start or after `cursor`. Reconnects without a time limit.
 
@@ -357,12 +358,16 @@ class Client:
 
         Raises `Invalid` if the cursor is of another order, or its selection left out events that this one wants.
 
+        With `without_losers`, an event that can lose under a conflict policy waits until all regions hold it, and
+        losers are left out.
+
         With `with_health`, batches tell if the region is cut off. Empty ones then also come while no node answers.
         """
         request = _selection(stream, category, types, order)
         selection = _cursors.describe(request.stream, request.category, request.filter.types)
         request.follow = True
         request.upcast = upcast
+        request.without_losers = without_losers
         request.with_conflicts = with_conflicts
         if cursor:
             request.cursor = cursor

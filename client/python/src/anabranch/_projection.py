@@ -70,6 +70,8 @@ class Projection(_Projection):
       has lacked for so many seconds.
     - `forget(db, subject)` erases the data of a forgotten subject.
     - `switch(db)` runs once, when this projection has caught up and takes over from the one that it `replaces`.
+    - `count_losers=True` applies each event at once, even if it loses under a conflict policy. By default, an event
+      that can lose waits until all regions hold it, and losers are left out.
 
     The other options are those of `Client.follow`.
     """
@@ -80,7 +82,7 @@ class Projection(_Projection):
         order: Order = "regional", upcast: bool = False, on_error: OnError = "stop",
         undo: Callable[[Any, list[LostEvents]], object] | None = None, give_up_after: float | None = None,
         forget: Callable[[Any, str], object] | None = None, replaces: str | None = None,
-        switch: Callable[[Any], object] | None = None,
+        switch: Callable[[Any], object] | None = None, count_losers: bool = False,
     ) -> None:
         _check_functions(apply=apply)
         _check_optional_functions(undo=undo, forget=forget)
@@ -95,7 +97,9 @@ class Projection(_Projection):
         self._request.upcast = upcast
         rows = Rows(name, forgets=forget is not None)
         super().__init__(Tables(_blocking(client), rows, self._request.category, connect, reset, replaces, switch))
-        selection = {"category": category, "types": types, "order": order, "upcast": upcast}
+        selection = {
+            "category": category, "types": types, "order": order, "upcast": upcast, "without_losers": not count_losers,
+        }
         self._options = EventOptions(selection, apply, on_error, undo, give_up_after, forget)
 
     def wait(self, token: bytes, timeout: float = 10) -> None:

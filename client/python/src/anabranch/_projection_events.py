@@ -120,6 +120,11 @@ class EventCopy(Copy):
             self._monitor.behind_since = min(each.unix_ms for each in batch.events) / 1000
         is_ahead = self._advance(batch.cursor, partial(self._apply, batch.events, failures) if batch.events else None)
         self._note(failures)
+        if is_ahead and batch.blocked_by:
+            self._monitor.behind_since = self._monitor.behind_since or time.time()
+            if not batch.problem:
+                self._monitor.show(ProjectionProblem(f"its next event waits for {', '.join(batch.blocked_by)}"))
+            return True
         if is_live or not is_ahead:
             self._monitor.behind_since = None
         is_ahead = is_ahead and (not is_live or self._switch())

@@ -10,6 +10,11 @@ from ._types import Event
 S = TypeVar("S")
 
 
+def is_contested(event: Event) -> bool:
+    """Returns true if the event has a rival under a conflict policy, so that a later event can change its outcome."""
+    return event.outcome not in (None, "kept")
+
+
 @dataclass
 class Folded(Generic[S]):
     """State with the first event of each origin, and the last event.
@@ -20,8 +25,8 @@ class Folded(Generic[S]):
     state: S
     firsts: dict[object, Event] = field(default_factory=dict)
     last: Event | None = None
-    # A subject can be forgotten at any time, and its stream would not show it.
-    has_subject: bool = False
+    # A subject can be forgotten at any time, and an outcome can change. The end of the stream would not show it.
+    may_change: bool = False
 
 
 class _Idle(Generic[S]):
@@ -53,10 +58,11 @@ class StateCache(Generic[S]):
     def _fold(self, folded: Folded[S] | None, events: Iterable[Event]) -> Folded[S]:
         folded = folded or Folded(self._initial())
         for each in events:
-            folded.state = self._evolve(folded.state, each)
+            if each.outcome != "lost":
+                folded.state = self._evolve(folded.state, each)
             folded.firsts.setdefault(each.dot and (each.dot.region, each.dot.incarnation), each)
             folded.last = each
-            folded.has_subject |= "$subject" in each.metadata
+            folded.may_change |= "$subject" in each.metadata or is_contested(each)
         return folded
 
     def _take(self, stream: str) -> Folded[S] | None:
@@ -65,7 +71,7 @@ class StateCache(Generic[S]):
             return self._pop(idle, stream) if stream in idle.states else None
 
     def _keep(self, folded: Folded[S]) -> None:
-        if not folded.last or folded.has_subject:
+        if not folded.last or folded.may_change:
             return
         idle = self._idle.get()
         with idle.lock:

@@ -201,7 +201,7 @@ class Batch:
     caught_up: bool
     """Sign that all existing events were delivered."""
     blocked_by: list[str]
-    """Regions that the global order waits for."""
+    """Regions that the global order waits for, or what an event waits for under `without_losers`."""
     region: str = ""
     """The client's name for the region that sent the batch."""
     cut_off_from: list[str] = field(default_factory=list)

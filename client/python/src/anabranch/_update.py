@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 from ._errors import Conflict
 from ._nodes import Nodes
-from ._query import Condition, EventQuery
-from ._states import Folded, StateCache
+from ._query import Condition, EventQuery, wire_query
+from ._states import Folded, StateCache, is_contested
 from ._types import Appended, Event, NewEvent
 from ._waits import blocking, finish, nested, sleep
+from .v1.events_pb2 import ReadRequest
 from .v1.retention_pb2 import DeletedIdsRequest
 
 if TYPE_CHECKING:
@@ -31,6 +32,8 @@ class Update:
     ) -> None:
         if "expect" in options or "condition" in options:
             raise TypeError("update sets expect or condition itself")
+        if not isinstance(stream, str | EventQuery):
+            raise TypeError(f"stream must be a name or an EventQuery, not {type(stream).__name__}")
         if strict and not isinstance(stream, EventQuery):
             raise TypeError("strict needs a query in place of the stream")
         if cache is not None and not (isinstance(cache, StateCache) and isinstance(stream, str)):
@@ -57,16 +60,17 @@ class Update:
     def read(self) -> list[Event]:
         self._read_at = time.monotonic()
         if isinstance(self._stream, EventQuery):
-            history, cursor = self._client.read_with_cursor(self._stream, upcast=self._upcast, payloads_required=True)
-            self._unchanged = {"condition": Condition(self._stream, cursor, self._strict)}
+            request = ReadRequest(query=wire_query(self._stream))
+            history = self._events(request)
+            self._unchanged = {"condition": Condition(self._stream, request.cursor, self._strict)}
             return history
         regions = self._client._calls.regions
         began = regions.present
         self._resumed = self._cache._take(self._stream) if self._cache else None
-        newer = self._read_after(self._resumed) if self._resumed else None
+        newer = self._read_after(self._stream, self._resumed) if self._resumed else None
         if newer is None:
             self._resumed = None
-        history = self._events() if newer is None else newer
+        history = self._of_stream(self._stream) if newer is None else newer
         last = history[-1] if history else self._resumed.last if self._resumed else None
         seen = last.revision + 1 if last else 0
         may_move = self._options.get("expect_elsewhere")
@@ -82,7 +86,7 @@ class Update:
     def basis(self, history: list[Event]) -> Iterator[Any]:
         """Gives the argument of `decide` for the result of `read`."""
         if not self._cache:
-            yield history
+            yield [each for each in history if each.outcome != "lost"]
             return
         folded = self._cache._fold(self._resumed, history)
         try:
@@ -106,21 +110,26 @@ class Update:
             self._rounds += 1
             await sleep(random.uniform(0, 0.005 * 2 ** min(self._rounds, 6)))
 
-    def _events(self, **options: Any) -> list[Event]:
-        return list(self._client.read(self._stream, upcast=self._upcast, payloads_required=True, **options))
+    def _events(self, request: ReadRequest) -> list[Event]:
+        """Returns the events with their outcomes, and leaves the cursor after them in the request."""
+        request.MergeFrom(ReadRequest(order="ORDER_REGIONAL", upcast=self._upcast, with_outcomes=True))
+        return list(self._client._read(request, payloads_required=True))
 
-    def _read_after(self, folded: Folded[Any]) -> list[Event] | None:
+    def _of_stream(self, stream: str, revision: int | None = None, limit: int = 0) -> list[Event]:
+        return self._events(ReadRequest(stream=stream, revision=revision, max_events=limit))
+
+    def _read_after(self, stream: str, folded: Folded[Any]) -> list[Event] | None:
         """Returns the events after those of a state, unless some of those are lost or deleted."""
         regions = self._client._calls.regions
         first, *others = folded.firsts.values()
         # A read from a revision stays in the own region.
-        if not folded.last or self._events(limit=1) != [first] or regions.present is not regions.own:
+        if not folded.last or self._of_stream(stream, limit=1) != [first] or regions.present is not regions.own:
             return None
-        if any(self._events(from_revision=each.revision, limit=1) != [each] for each in others):
+        if any(self._of_stream(stream, each.revision, limit=1) != [each] for each in others):
             return None
-        tail = self._events(from_revision=folded.last.revision)
-        # A deletion may have come after the first reads.
-        if tail[:1] != [folded.last] or any(each.type.startswith("$") for each in tail[1:]):
+        tail = self._of_stream(stream, folded.last.revision)
+        # A deletion may have come after the first reads, and an event of the state may have lost.
+        if tail[:1] != [folded.last] or any(each.type.startswith("$") or is_contested(each) for each in tail[1:]):
             return None
         return tail[1:]
 

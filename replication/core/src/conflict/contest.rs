@@ -49,7 +49,9 @@ impl Contest {
     pub fn losers(&self, policy: &Policy) -> BTreeSet<Dot> {
         let counts = match policy {
             Policy::KeepAll => return BTreeSet::new(),
-            Policy::Resolver => self.resolved(),
+            Policy::Resolver => {
+                self.resolved().into_iter().map(|it| it != Some(Standing::Lost)).collect()
+            }
             _ => judge(policy, &self.requests, &Context::new()).counts,
         };
         let lost = self.requests.iter().zip(counts).filter(|(_, counts)| !counts);
@@ -81,8 +83,18 @@ impl Contest {
         (outcomes, settled)
     }
 
-    /// Returns for each request whether it counts by the resolutions.
-    fn resolved(&self) -> Vec<bool> {
+    /// Returns the outcomes under the policy `resolver`. An event whose only rivals are its own copies has none.
+    pub fn by_resolutions(&self) -> BTreeMap<Dot, Standing> {
+        let rivalled = self.requests.iter().zip(self.resolved());
+        let rivalled = rivalled.filter_map(|(request, standing)| Some((request, standing?)));
+        let copies = rivalled.flat_map(|(request, standing)| {
+            request.copies.iter().map(move |copy| (copy.dot.clone(), standing))
+        });
+        copies.collect()
+    }
+
+    /// Returns the outcome by the resolutions for each request that has a rival.
+    fn resolved(&self) -> Vec<Option<Standing>> {
         let mut by_origin: BTreeMap<&Origin, Vec<&Written>> = BTreeMap::new();
         let mut retried = Vec::new();
         for request in &self.requests {
@@ -91,22 +103,22 @@ impl Contest {
                 _ => retried.push(request),
             }
         }
-        let counts = |request: &Request| {
+        let standing = |request: &Request| {
             let Written { dot, stamp, .. } = request.first();
             let rivals = retried.iter().filter(|rival| request.is_concurrent_with(&rival.copies));
             let mut against: Vec<Run> =
                 rivals.map(|rival| Run::of(&rival.first().dot, rival.first().stamp)).collect();
             against.extend(by_origin.values().filter_map(|of| concurrent(request, of)));
-            against.is_empty() || {
+            (!against.is_empty()).then(|| {
                 let resolved = first_of(&self.resolutions, |one| one.covers(dot, &against));
                 let winner = resolved.map(|Resolved { winner, .. }| {
                     let names = |one: &&&Request| one.copies.iter().any(|copy| copy.dot == *winner);
                     retried.iter().find(names).map_or(winner, |named| &named.first().dot)
                 });
-                Policy::Resolver.standing(dot, *stamp, &against, winner) != Standing::Lost
-            }
+                Policy::Resolver.standing(dot, *stamp, &against, winner)
+            })
         };
-        self.requests.iter().map(counts).collect()
+        self.requests.iter().map(standing).collect()
     }
 }
 

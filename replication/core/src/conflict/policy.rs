@@ -6,7 +6,8 @@ use serde_json::{Value as Json, json};
 
 use super::Conflict;
 use super::run::Run;
-use crate::declared::Declare;
+use crate::class;
+use crate::declared::{Declarations, Declare};
 use crate::id::{Dot, RegionName};
 use crate::stamp::Stamp;
 
@@ -145,7 +146,7 @@ impl fmt::Display for Policy {
 /// Policy of a category, as an event declares it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Declaration {
-    /// Category that the policy is for.
+    /// Category that the policy is for, or a pattern: a name that ends in `*`.
     pub category: String,
     /// Version of the declaration. The highest version applies.
     pub version: u32,
@@ -210,6 +211,15 @@ impl Declaration {
             version: version.ok_or_else(|| wrong("version", "is not a number of 1 or more"))?,
             policy: Policy::named(name, regions)?,
         })
+    }
+}
+
+impl Declarations<Declaration> {
+    /// Returns the policy of a category: its own, or else that of the longest pattern. Without any, all events count.
+    pub fn policy(&self, category: &str) -> &Policy {
+        let any = self.iter().next();
+        let declared = any.and_then(|_| class::names_of(category).find_map(|name| self.of(&name)));
+        declared.map_or(&Policy::KeepAll, |declared| &declared.declaration.policy)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Requests: the events of one append, and the hash by which its retries are known.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::label::Salt;
 use super::{Event, EventId, EventRef, Holders};
@@ -22,6 +22,21 @@ pub struct ProducerTag {
     pub epoch: u32,
     /// Number of the request within the epoch.
     pub sequence: u64,
+}
+
+/// Hash of a name by which the log finds the first attempt of a request. Index files depend on it, so it must never change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RetryKey(pub u64);
+
+impl RetryKey {
+    /// Returns the key of an event with this id. The same id in another stream is another event.
+    pub fn of_id(stream: &str, id: EventId) -> Self {
+        Self(xxh3_64_with_seed(&id.0, xxh3_64(stream.as_bytes())))
+    }
+
+    fn of_sequence(ProducerTag { id, epoch, sequence }: ProducerTag) -> Self {
+        Self(xxh3_64_with_seed(&sequence.to_le_bytes(), xxh3_64_with_seed(&id.0, epoch.into())))
+    }
 }
 
 /// Events that a client appends together: all of them or none.
@@ -64,8 +79,13 @@ impl ContentHash {
 
 impl Request {
     /// Returns the ids that the client gave to the events, each with its stream.
-    pub(crate) fn ids(&self) -> impl Iterator<Item = (&str, EventId)> {
+    pub fn ids(&self) -> impl Iterator<Item = (&str, EventId)> {
         self.events.iter().filter_map(|event| Some((event.stream.as_str(), event.id?)))
+    }
+
+    /// Returns true if each event can be recognised by itself, so that those which are stored can be left out.
+    pub fn is_divisible(&self) -> bool {
+        self.events.iter().all(|event| event.id.is_some() && !event.stream.starts_with('$'))
     }
 
     /// Returns the hash over the content of the request.
@@ -195,6 +215,15 @@ impl<'a> RequestRef<'a> {
                 let content = event.subject().map_or(event.payload, str::as_bytes);
                 hash.then(event.stream, event.kind, event.id, content)
             })
+        })
+    }
+
+    /// Returns the keys of the request, each with its event: one for each id, and the sequence at the first event without one.
+    pub fn retry_keys(&self) -> impl Iterator<Item = (RetryKey, &EventRef<'a>)> {
+        let mut producer = self.producer;
+        self.events.iter().filter_map(move |event| match event.id {
+            Some(id) => Some((RetryKey::of_id(event.stream, id), event)),
+            None => Some((RetryKey::of_sequence(producer.take()?), event)),
         })
     }
 

@@ -61,6 +61,14 @@ impl Found {
             if settings.keeps_order() { lane::of_stream(stream) } else { lane::of_event(&dot) };
         Self { dot, lane: stamp.map_or(hash, |stamp| lane::stamped(hash, stamp)), bytes }
     }
+
+    /// Lets a copy wait in the lane of the first copy of its event, so that they are never out together.
+    pub fn behind(self, settings: &Settings, first: &Dot, stamp: Stamp) -> Self {
+        if settings.keeps_order() {
+            return self;
+        }
+        Self { lane: lane::stamped(lane::of_event(first), stamp), ..self }
+    }
 }
 
 /// Request of a member for events.

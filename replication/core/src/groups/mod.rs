@@ -41,6 +41,7 @@ use crate::event::{Event, EventId, category};
 use crate::id::{Dot, RegionName};
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
+use crate::twins::Twins;
 use dots::Dots;
 
 /// Beginning of the name of the stream that holds a savepoint. Its events are cursors.
@@ -242,6 +243,13 @@ impl Group {
     /// Returns true if the group has left the event behind. It comes again only by a replay.
     pub fn has_passed(&self, dot: &Dot) -> bool {
         self.passed.contains(dot)
+    }
+
+    /// Returns true if the group has passed another copy of the event, and has never tried this one.
+    pub fn has_passed_twin(&self, twins: &Twins, dot: &Dot) -> bool {
+        twins.of(&dot.origin, dot.seq).any(|twin| self.has_passed(&twin.dot))
+            && !self.failed.contains_key(dot)
+            && !planted::is(Bug::GroupGetsEveryCopy)
     }
 
     /// Returns the number of the attempt that is due for an event, from 1. `None` if it is settled.

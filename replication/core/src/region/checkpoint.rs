@@ -28,6 +28,7 @@ use crate::residency::Rules;
 use crate::retention::Retention;
 use crate::rights::Rights;
 use crate::stamp::Stamp;
+use crate::twins::Twins;
 
 /// Version of the encoding. The base of every snapshot has it too, so a later one must be read beside it.
 const VERSION: u8 = 11;
@@ -36,6 +37,7 @@ const VERSION: u8 = 11;
 const HAS_ACCESS: u8 = 1;
 const HAS_RESIDENCY: u8 = 2;
 const HAS_MARKED_RIGHTS: u8 = 4;
+const HAS_TWINS: u8 = 8;
 
 /// Bytes of streams after which a new part begins.
 const PART_BYTES: usize = 1024 * 1024;
@@ -53,6 +55,7 @@ pub struct Snapshot {
     access: Option<Access>,
     residency: Option<Rules>,
     marked_rights: Option<Vec<u8>>,
+    twins: Option<Vec<u8>>,
     signatures: Signatures,
 }
 
@@ -79,10 +82,12 @@ impl Snapshot {
         let access = self.access.as_ref().map_or(0, |_| HAS_ACCESS);
         let residency = self.residency.as_ref().map_or(0, |_| HAS_RESIDENCY);
         let rights = self.marked_rights.as_ref().map_or(0, |_| HAS_MARKED_RIGHTS);
-        self.after_streams.put_byte(access | residency | rights);
+        let twins = self.twins.as_ref().map_or(0, |_| HAS_TWINS);
+        self.after_streams.put_byte(access | residency | rights | twins);
         self.access.iter().for_each(|access| access.encode(&mut self.after_streams));
         self.residency.iter().for_each(|rules| rules.encode(&mut self.after_streams));
         self.marked_rights.iter().for_each(|rights| self.after_streams.put(rights));
+        self.twins.iter().for_each(|twins| self.after_streams.put(twins));
         self.signatures.encode(&mut self.after_streams);
         parts.extend([part.into(), self.after_streams.into()]);
         parts
@@ -138,6 +143,8 @@ impl Region {
         } else {
             self.stream(access::STREAM).is_some()
         };
+        let mut twins = (!self.twins.is_empty()).then(Vec::new);
+        twins.iter_mut().for_each(|out| self.twins.encode(out));
         Snapshot {
             before_streams,
             streams,
@@ -147,6 +154,7 @@ impl Region {
             access: has_access.then(|| self.access.clone()),
             residency,
             marked_rights,
+            twins,
             signatures: self.signatures.clone(),
         }
     }
@@ -174,7 +182,7 @@ impl Region {
         region.last_stamp = Stamp(reader.u64("last stamp")?);
         region.decode_origins(&mut reader)?;
         region.decode_streams(&mut reader)?;
-        region.requests = Requests::decode(&mut reader)?;
+        region.requests = Requests::decode(&mut reader, region.position)?;
         region.homes = Homes::decode(&mut reader)?;
         region.rights = Rights::decode(&mut reader)?;
         region.versions = Versions::decode(&mut reader)?;
@@ -204,6 +212,9 @@ impl Region {
         }
         if parts & HAS_MARKED_RIGHTS != 0 {
             region.rights.decode_marked(&mut reader)?;
+        }
+        if parts & HAS_TWINS != 0 {
+            region.twins = Twins::decode(&mut reader)?;
         }
         if planted::is(Bug::ResidencyNotInCheckpoint) {
             region.residency = Rules::default();

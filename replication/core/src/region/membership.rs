@@ -199,12 +199,20 @@ impl Region {
     /// regions that will join: one of the members has yet to vote for them.
     pub fn known_to_all(&self) -> Context {
         let others = self.writers().filter(|region| !self.is_own(region));
-        others.fold(self.frontier.clone(), |least, region| {
-            let mut held = self.held_at_first(region).cloned().unwrap_or_default();
-            let words = self.peers.values().filter(|word| word.origin.region == *region);
-            words.for_each(|word| held.merge(&word.frontier));
-            least.meet(&held)
-        })
+        others.fold(self.frontier.clone(), |least, region| least.meet(&self.known_to(region)))
+    }
+
+    /// Returns the regions that keep some of these events out of [`known_to_all`](Self::known_to_all).
+    pub fn not_known_to_hold(&self, events: &Context) -> Vec<RegionName> {
+        let others = self.writers().filter(|region| !self.is_own(region));
+        others.filter(|region| !self.known_to(region).covers(events)).cloned().collect()
+    }
+
+    fn known_to(&self, region: &RegionName) -> Context {
+        let mut held = self.held_at_first(region).cloned().unwrap_or_default();
+        let words = self.peers.values().filter(|word| word.origin.region == *region);
+        words.for_each(|word| held.merge(&word.frontier));
+        held
     }
 
     /// Returns the events that outlive the loss of this region: all but its own that no other member is known to hold.

@@ -8,7 +8,7 @@
 //! that of all other clients.
 //!
 //! A request that is not remembered is either new or forgotten, and only a new one may be written.
-//! To tell them apart, each share keeps the newest stamp that it forgot, and a retry says when it
+//! The gateway looks for event ids in the log. For all else, to tell them apart, each share keeps the newest stamp that it forgot, and a retry says when it
 //! was first sent. If it was first sent after that stamp, the request is certainly new. Otherwise
 //! no one can tell, and it is refused as forgotten (ADR 0014).
 //!
@@ -275,6 +275,8 @@ pub(super) struct Requests {
     /// hashes.
     hasher: RandomState,
     duplicates: u64,
+    /// Position from which on no request is forgotten. After a checkpoint it may be later than necessary.
+    remembers_from: u64,
 }
 
 impl Default for Requests {
@@ -287,6 +289,7 @@ impl Default for Requests {
             index: HashTable::new(),
             hasher: RandomState::new(),
             duplicates: 0,
+            remembers_from: 0,
         }
     }
 }
@@ -313,6 +316,13 @@ impl Requests {
             .max()
             .filter(|stamp| *stamp > Stamp::ZERO);
         Remembered { bytes: self.bytes, bytes_max: self.bytes_max, after }
+    }
+
+    pub(super) fn remembers_from(&self) -> u64 {
+        self.remembers_from
+    }
+    pub(super) fn may_forget(&self) -> bool {
+        self.remembers_from > 0 || self.bytes > self.bytes_max / 2
     }
 
     pub(super) fn busy_seconds(&self) -> Vec<u64> {
@@ -414,25 +424,31 @@ impl Requests {
             .copied()
     }
 
-    /// Remembers a request that enters the log. `now` is the present time as a stamp.
+    /// Remembers a request that enters the log. `now` is the present time as a stamp. Returns the positions of the earlier
+    /// requests that have one of its keys.
     pub(super) fn record(
         &mut self,
         tag: Option<ProducerTag>,
         ids: Ids<'_>,
         receipt: Receipt,
         now: Stamp,
-    ) {
+    ) -> Vec<u64> {
+        let mut alike = Vec::new();
         if tag.is_none() && ids.by_share.is_empty() {
-            return;
+            return alike;
         }
         let receipt = Arc::new(receipt);
         if let Some(tag) = tag {
-            self.record_sequence(tag, &receipt);
+            alike.extend(self.record_sequence(tag, &receipt));
         }
         for (share, mut ids) in ids.by_share {
             // The first event with an id keeps it, even if the second one arrived in another
             // region.
-            ids.retain(|(stream, id)| self.find(&Name::Event(*stream, *id)).is_none());
+            ids.retain(|(stream, id)| {
+                let first = self.find(&Name::Event(*stream, *id));
+                alike.extend(first.map(|first| first.receipt.position));
+                first.is_none()
+            });
             if !ids.is_empty() {
                 let names = Names::Events(ids.into());
                 self.push(share, Record { names, receipt: Arc::clone(&receipt) });
@@ -442,16 +458,19 @@ impl Requests {
             let heaviest = (0..SHARES).max_by_key(|nth| self.shares[*nth].weight(now));
             self.forget_oldest(heaviest.expect("the memory has shares"));
         }
+        alike
     }
 
-    fn record_sequence(&mut self, tag: ProducerTag, receipt: &Arc<Receipt>) {
+    /// Returns the position of an earlier request with this sequence.
+    fn record_sequence(&mut self, tag: ProducerTag, receipt: &Arc<Receipt>) -> Option<u64> {
         let fresh = Producer { epoch: tag.epoch, remembered: 0, floor: 0 };
         let first = self.slot_of(&Name::Sequence(tag));
+        let earlier = first.map(|first| first.record(&self.shares).receipt.position);
         let producer = self.producers.entry(tag.id).or_insert(fresh);
         if tag.epoch < producer.epoch {
             // An old instance of the producer sent this request. Another region accepted it before
             // it heard of the new epoch.
-            return;
+            return earlier;
         }
         if tag.epoch > producer.epoch {
             (producer.epoch, producer.floor) = (tag.epoch, 0);
@@ -467,6 +486,7 @@ impl Requests {
                 self.push(share_of(&tag.id.0), Record { names, receipt: Arc::clone(receipt) });
             }
         }
+        earlier
     }
 
     /// Keeps one of two requests under the same sequence: the one with the lower (stamp, origin),
@@ -508,6 +528,8 @@ impl Requests {
         share.forgotten = share.forgotten.max(record.receipt.stamp);
         share.note_oldest();
         self.bytes -= bytes;
+        let end = record.receipt.position + u64::from(record.receipt.events);
+        self.remembers_from = self.remembers_from.max(end);
         for slot in record.slots(&self.hasher, nth, number) {
             let entry = self.index.find_entry(spread(slot.hash), |other| *other == slot);
             entry.expect("every remembered key is in the index").remove();

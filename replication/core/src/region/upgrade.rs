@@ -10,6 +10,16 @@ impl Region {
         self.format
     }
 
+    /// Returns true if the defaults of [`Format::SAFE_DEFAULTS`] apply. In a new installation they do from the first event on,
+    /// although its format rises only once all founders are heard.
+    pub fn has_safe_defaults(&self) -> bool {
+        self.format.max(self.born_with()) >= Format::SAFE_DEFAULTS
+    }
+
+    fn born_with(&self) -> Format {
+        self.identity.as_ref().map_or(Format::BASE, |identity| identity.born.founded_with())
+    }
+
     pub(super) fn finalize(&mut self, format: Format) -> Result<(), Refused> {
         self.identity()?;
         self.format = self.format.max(format);

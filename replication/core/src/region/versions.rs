@@ -35,6 +35,16 @@ impl Versions {
         self.by_stream.get(stream).map_or(FIRST_VERSION_MAX, |known| known.saturating_add(1))
     }
 
+    /// Returns the streams that declare anything.
+    pub(crate) fn streams(&self) -> impl Iterator<Item = &str> {
+        self.by_stream.keys().map(|stream| &**stream)
+    }
+
+    /// Returns true if a stream declares anything.
+    pub(crate) fn has(&self, stream: &str) -> bool {
+        self.by_stream.contains_key(stream)
+    }
+
     /// Takes in the version that an event declares.
     pub(crate) fn take(&mut self, stream: &str, version: u32) {
         let known = self.by_stream.entry(stream.into()).or_default();

@@ -31,12 +31,7 @@ fn after(events: &[(&str, u64, Event)]) -> Retention {
 
 /// Sequences appends in one command, and applies it. Returns the refusals.
 fn append(region: &mut Region, appends: Vec<Vec<Event>>) -> Vec<Refusal> {
-    let submission = |events| Submission {
-        request: Request { producer: None, events },
-        expectations: Vec::new(),
-        condition: None,
-        first_sent: None,
-    };
+    let submission = |events| Submission::from(Request { producer: None, events });
     let mut sequencer = Sequencer::new(region, Duration::from_secs(1)).unwrap();
     let (written, verdicts) =
         sequencer.sequence(NOW, region, appends.into_iter().map(submission).collect()).unwrap();

@@ -9,7 +9,7 @@ fn leading(region: &Region) -> Sequencer {
 }
 
 fn plain(request: Request) -> Submission {
-    Submission { request, expectations: Vec::new(), condition: None, first_sent: None }
+    Submission::from(request)
 }
 
 fn expecting(stream: &str, expected: Expected) -> Expectation {
@@ -104,6 +104,7 @@ fn expectations_see_what_is_on_its_way() {
         expectations: vec![expecting("cart-1", Expected::NoStream)],
         condition: None,
         first_sent: None,
+        regional_checks: false,
     };
     let batch = vec![create(), create()];
     let (ticketed, verdicts) = sequencer.sequence(NOW, &region, batch).unwrap();
@@ -151,7 +152,13 @@ fn every_expectation_that_fails_is_reported_and_only_those() {
     let (none, verdict) = ask(
         &mut sequencer,
         &region,
-        Submission { request: request(&["x"]), expectations, condition: None, first_sent: None },
+        Submission {
+            request: request(&["x"]),
+            expectations,
+            condition: None,
+            first_sent: None,
+            regional_checks: false,
+        },
     );
     let wrong = |(expectation, actual)| WrongRevision { expectation, actual };
     assert_eq!(
@@ -164,6 +171,7 @@ fn every_expectation_that_fails_is_reported_and_only_those() {
         expectations: holds.into(),
         condition: None,
         first_sent: None,
+        regional_checks: false,
     };
     assert!(matches!(ask(&mut sequencer, &region, fine).1, Verdict::Sequenced { .. }));
 }
@@ -182,7 +190,13 @@ fn a_retry_joins_its_first_and_later_repeats_it() {
         sequencer.applied(ticket);
         // A retry succeeds even if its expectations no longer hold.
         let expectations = vec![expecting("s-1", Expected::NoStream)];
-        let retry = Submission { request: asked, expectations, condition: None, first_sent: None };
+        let retry = Submission {
+            request: asked,
+            expectations,
+            condition: None,
+            first_sent: None,
+            regional_checks: false,
+        };
         assert_eq!(ask(&mut sequencer, &region, retry).1, Verdict::Repeated(receipt));
     }
 }

@@ -60,7 +60,7 @@ impl World {
             }
         };
         let request = Request { producer: None, events: vec![change.event()] };
-        Submission { request, expectations: Vec::new(), condition: None, first_sent: None }
+        Submission::from(request)
     }
 
     fn account(&mut self) -> String {
@@ -79,7 +79,13 @@ impl World {
         event.stream.clone_from(&stream);
         let request = Request { producer: None, events: vec![event] };
         let expectations = vec![Expectation { stream, expected }];
-        Submission { request, expectations, condition: None, first_sent: None }
+        Submission {
+            request,
+            expectations,
+            condition: None,
+            first_sent: None,
+            regional_checks: false,
+        }
     }
 
     fn right(&mut self) -> Submission {
@@ -102,7 +108,7 @@ impl World {
             payload,
         };
         let request = Request { producer: None, events: vec![event] };
-        Submission { request, expectations: Vec::new(), condition: None, first_sent: None }
+        Submission::from(request)
     }
 
     /// Notes what clients wrote and expected, for law 7 on homed streams: an expectation holds for the

@@ -61,7 +61,13 @@ impl World {
         self.reads.expected.insert(event.payload.clone(), read);
         let request = Request { producer: None, events: vec![event] };
         let expectations = vec![Expectation { stream, expected }];
-        Some(Submission { request, expectations, condition: None, first_sent: None })
+        Some(Submission {
+            request,
+            expectations,
+            condition: None,
+            first_sent: None,
+            regional_checks: false,
+        })
     }
 
     /// Checks law 7 for a client that changes its region: its append comes after the events that it

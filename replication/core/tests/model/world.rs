@@ -175,6 +175,8 @@ impl World {
                     self.check_receipt(at, &submission.request, &receipt, Mine::Perhaps);
                 }
                 Verdict::Forgotten { .. } => self.forgotten += 1,
+                // A node would now look for the events in its log.
+                Verdict::Overlaps(again) => assert_eq!(again.request, submission.request),
                 Verdict::Unsearched(_) => panic!("the model sets no conditions"),
                 Verdict::Refused(refusal) => match refusal {
                     Refusal::WrongRevision { found, .. } => assert!(!found.is_empty()),
@@ -219,7 +221,13 @@ impl World {
         let producer = by_sequence.then(|| self.next_tag());
         let expectations = (0..self.rng.below(3)).map(|_| self.expectation()).collect();
         let request = Request { producer, events };
-        let submission = Submission { request, expectations, condition: None, first_sent: None };
+        let submission = Submission {
+            request,
+            expectations,
+            condition: None,
+            first_sent: None,
+            regional_checks: false,
+        };
         if by_sequence || by_id {
             self.sent.push((self.now_ms, submission.clone()));
         }

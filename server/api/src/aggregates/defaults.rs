@@ -59,21 +59,29 @@ fn losers_under(policy: &Policy, definition: &Definition) -> Result<Option<Loser
     }
 }
 
-/// Refuses a policy that decides conflicts, if the category's aggregates would count the losers without anyone's choice.
+/// Refuses a policy that decides conflicts, for a category or a pattern, if aggregates would count the losers without anyone's choice.
 pub(crate) async fn check_losers_chosen(
     shard: &Shard,
-    category: &str,
+    name: &str,
     policy: &Policy,
 ) -> Result<(), Status> {
-    let definition = newest(shard, category).await?;
-    let Some(open) = definition.filter(|it| it.losers.is_none() && *policy != Policy::KeepAll)
-    else {
+    if *policy == Policy::KeepAll {
         return Ok(());
-    };
+    }
+    for category in shard.state().region(|region| region.aggregates_under_policy(name)) {
+        if let Some(open) = newest(shard, &category).await?.filter(|it| it.losers.is_none()) {
+            return Err(without_effect(&open));
+        }
+    }
+    Ok(())
+}
+
+fn without_effect(open: &Definition) -> Status {
+    let category = &open.category;
     let problem = format!(
         "would have no effect on the aggregates of {category}. First declare version {} with losers = \"ignore\", or \
          with losers = \"count\"",
         open.version.saturating_add(1)
     );
-    Err(invalid_as(Code::FailedPrecondition, "policy", &problem, 0, 0))
+    invalid_as(Code::FailedPrecondition, "policy", &problem, 0, 0)
 }

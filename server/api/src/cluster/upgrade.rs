@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anabranch_core::atlas::members::Status as Part;
-use anabranch_core::{Region, ShardId};
+use anabranch_core::{Format, Region, ShardId};
 use anabranch_engine::gateway::forward::{passed_on, was_forwarded};
 use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
 use anabranch_proto::Message;
@@ -58,6 +58,7 @@ impl Api {
     pub(super) async fn finalize(
         &self,
         call: &MetadataMap,
+        strict_checks: bool,
     ) -> Result<Response<UpgradeResponse>, Status> {
         let began = Instant::now();
         // The answer has to reach the caller in time, too.
@@ -66,7 +67,7 @@ impl Api {
         let leadership = shard.raft().leadership();
         if let Some(address) = other_leader(shard).filter(|_| !was_forwarded(call)) {
             let left = within.saturating_sub(began.elapsed());
-            let request = passed_on(UpgradeRequest { finalize: true }, left);
+            let request = passed_on(UpgradeRequest { finalize: true, strict_checks }, left);
             let ask = Ask::once("/anabranch.v1.Cluster/Upgrade", request);
             let answer = self.gateway.ask_leader(shard, &address, ask, began + within).await?;
             return decoded(answer).map(Response::new);
@@ -76,6 +77,9 @@ impl Api {
             return Err(not_leader("this node does not lead the shard", None));
         }
         let format = self.gateway.identity().reads();
+        if !strict_checks && format >= Format::SAFE_DEFAULTS {
+            shard.state().region(super::checks::before_finalizing)?;
+        }
         shard.call_for_format(format);
         loop {
             sleep(ASK_EVERY).await;

@@ -17,7 +17,7 @@ use futures_util::{StreamExt, stream};
 use tonic::Status;
 
 use crate::Api;
-use crate::read::{Extras, Frames, answer, not_read};
+use crate::read::{Extras, Frames, answer};
 use crate::refusal::of_read;
 
 /// Such a read in progress.
@@ -79,8 +79,8 @@ impl ByType {
         loop {
             // The old reader must first give back its share of the quota.
             self.reader = None;
-            let reader = self.api.gateway.read(&self.pass, self.spec.clone()).await;
-            self.reader = Some(reader.map_err(not_read)?);
+            self.reader =
+                Some(self.api.begin_reading(&self.pass, self.spec.clone(), &self.extras).await?);
             // It has waited for the session, which may hold a schema.
             if !self.widen().await? {
                 return Ok(());

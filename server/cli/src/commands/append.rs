@@ -12,6 +12,9 @@ use serde_json::json;
 use super::Exit;
 use super::aggregate::DEFINE_ONE;
 use super::aggregate::observed::Observed;
+use anabranch_core::EventId;
+use anabranch_procedures::history::parse_id;
+
 use super::connect::{Connect, explain};
 use super::print::clean;
 use super::query::Unless;
@@ -44,6 +47,9 @@ pub struct Args {
     /// Metadata of the event; can be repeated
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = pair)]
     meta: Vec<(String, String)>,
+    /// Id of the event. If the stream has this event already, nothing is written, so the command can be repeated
+    #[arg(long, value_name = "UUID", value_parser = id)]
+    id: Option<EventId>,
     /// Id of the person whom the payload is about; `anabranch forget` can then erase the payload
     #[arg(long, value_name = "ID")]
     subject: Option<String>,
@@ -94,6 +100,10 @@ impl FromStr for Expected {
     }
 }
 
+fn id(text: &str) -> Result<EventId, &'static str> {
+    parse_id(text).ok_or("write a UUID, such as 6f1c2a9e-3b7d-4c58-9a10-5e2f8d4b7c01")
+}
+
 /// Splits `key=value`.
 pub fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
@@ -112,6 +122,9 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     for (key, value) in args.meta {
         new = new.metadata(key, value);
+    }
+    if let Some(id) = args.id {
+        new = new.id(id);
     }
     if let Some(subject) = args.subject {
         new = new.subject(subject);

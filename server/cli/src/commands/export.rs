@@ -125,7 +125,7 @@ async fn export(
     let mut has_access = false;
     let mut give_up = Instant::now() + REST_WITHIN;
     loop {
-        let read = client.read_all().filter(filter()).with_sources();
+        let read = client.read_all().filter(filter()).with_sources().with_copies();
         let mut events = read.order(args.order).from(from.clone()).events();
         while let Some(event) = events.next().await {
             let mut event = event.map_err(explain)?;
@@ -156,7 +156,7 @@ async fn export(
             partitions.note(&entry);
             seen.note(&entry);
             has_access |= entry.stream == anabranch_core::atlas::access::STREAM;
-            count += 1;
+            count += u64::from(!entry.is_copy);
             give_up = Instant::now() + REST_WITHIN;
             if count % SHOW_EVERY == 0 {
                 progress.set(count, &format!("{} events", HumanCount(count)));

@@ -39,6 +39,8 @@ pub enum Command {
         gossip: Vec<String>,
         #[command(flatten)]
         change: Change,
+        #[command(flatten)]
+        checks: Checks,
     },
     /// Remove a healthy region gracefully and permanently; no event is lost
     ///
@@ -92,7 +94,12 @@ pub enum Command {
     /// The region that you ask takes over the homes and rights of the named region.
     Standby(Change),
     /// Let a region on standby accept appends
-    Promote(Change),
+    Promote {
+        #[command(flatten)]
+        change: Change,
+        #[command(flatten)]
+        checks: Checks,
+    },
     /// Put a region on standby, and promote the region that you ask; nothing is lost
     SwitchOver(Change),
     /// Resume importing the events of a region that were held back by mistake
@@ -109,6 +116,15 @@ pub enum Command {
     ///
     /// Ask each region.
     Sign(Reach),
+}
+
+/// Choice for a change after which two regions append
+#[derive(Debug, clap::Args)]
+pub struct Checks {
+    /// Continue although expected revisions and conditions will be refused in categories that have neither a home nor a
+    /// conflict policy
+    #[arg(long)]
+    strict_checks: bool,
 }
 
 /// Change that gives up the log of a region
@@ -189,8 +205,8 @@ pub async fn run(command: Command) -> Result<Exit> {
     let (change, message) = match command {
         Command::List(reach) => return list(&reach).await,
         Command::Recover(args) => return recover::run(args).await,
-        Command::Join { gossip, change } => {
-            (change, ChangeRegionRequest { gossip, ..to(Goal::Join) })
+        Command::Join { gossip, change, checks: Checks { strict_checks } } => {
+            (change, ChangeRegionRequest { gossip, strict_checks, ..to(Goal::Join) })
         }
         Command::Leave { change, lose_payloads } => {
             (change, ChangeRegionRequest { lose_payloads, ..to(Goal::Leave) })
@@ -204,7 +220,9 @@ pub async fn run(command: Command) -> Result<Exit> {
             return rejoin(&change, message, &from, &connect).await;
         }
         Command::Standby(change) => (change, to(Goal::StandBy)),
-        Command::Promote(change) => (change, to(Goal::Promote)),
+        Command::Promote { change, checks: Checks { strict_checks } } => {
+            (change, ChangeRegionRequest { strict_checks, ..to(Goal::Promote) })
+        }
         Command::SwitchOver(change) => (change, to(Goal::SwitchOver)),
         Command::Lift { from, change } => {
             (change, ChangeRegionRequest { from: from.unwrap_or_default(), ..to(Goal::Lift) })

@@ -23,7 +23,14 @@ pub enum Command {
     /// Show the release of every node of every region
     Status(Args),
     /// Turn on the features of the new release in all regions. Earlier releases cannot run afterwards
-    Finalize(Args),
+    Finalize {
+        #[command(flatten)]
+        args: Args,
+        /// Continue although expected revisions and conditions will be refused in categories that have neither a home nor a
+        /// conflict policy
+        #[arg(long)]
+        strict_checks: bool,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -37,9 +44,10 @@ pub struct Args {
 
 /// Asks the first node that can be reached.
 pub async fn run(command: Command) -> Result<Exit> {
-    let finalize = matches!(command, Command::Finalize(_));
-    let (Command::Status(Args { json, connect }) | Command::Finalize(Args { json, connect })) =
-        command;
+    let (Args { json, connect }, finalize, strict_checks) = match command {
+        Command::Status(args) => (args, false, false),
+        Command::Finalize { args, strict_checks } => (args, true, strict_checks),
+    };
     connect.check()?;
     let mut failed = anyhow!("--endpoint names no node");
     for endpoint in connect.endpoints() {
@@ -50,7 +58,7 @@ pub async fn run(command: Command) -> Result<Exit> {
                 continue;
             }
         };
-        let mut request = Request::new(UpgradeRequest { finalize });
+        let mut request = Request::new(UpgradeRequest { finalize, strict_checks });
         request.set_timeout(WITHIN);
         let status = match cluster.upgrade(request).await {
             Ok(answer) => {

@@ -128,17 +128,17 @@ fn the_page_about_conflicts_shows_what_happens() {
     let exports = format!("export EU={} US={}", eu.endpoint, us.endpoint);
     let run = |block: &String| run_block(block, &exports);
     let blocks = blocks("docs/model/conflicts.md");
-    let [before, apart, together, sold, breached] = &blocks[..] else {
+    let [before, apart, together, accepted, sold, breached] = &blocks[..] else {
         panic!("other blocks: {blocks:?}")
     };
-    let mut commands = run(before);
+    let mut commands = run(before) + run(accepted);
     for (apart, together) in [(apart, together), (sold, breached)] {
         link.cut();
         commands += run(apart);
         link.heal();
         commands += run(together);
     }
-    assert_eq!(commands, 11);
+    assert_eq!(commands, 12);
 
     // Both breaches are found at one event, and a cursor continues between them in the other region.
     let list = ["conflicts", "list", "--category", "ticket", "--order", "global"];

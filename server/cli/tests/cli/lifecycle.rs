@@ -127,7 +127,7 @@ async fn one_region_grows_to_two_moves_its_clients_and_leaves() {
 
     // No founder is left to tell the history.
     let asia = guest(dir.path(), "asia", ("us", &us));
-    at(&us, &format!("regions join asia --gossip {}", asia.gossip()));
+    at(&us, &format!("regions join asia --strict-checks --gossip {}", asia.gossip()));
     agree(&us);
     eventually("asia has the whole cart in its global order", || {
         at(&asia, "read --stream cart-1 --order global").lines().count() == 4
@@ -140,7 +140,7 @@ fn a_region_that_does_not_belong_is_not_admitted() {
     refused(&eu, "regions join us --gossip nowhere", "must list host:port");
     let elsewhere = tempfile::tempdir().unwrap();
     let foreign = guest(elsewhere.path(), "us", ("eu", &eu));
-    let join = format!("regions join us --within 2 --gossip {}", foreign.gossip());
+    let join = format!("regions join us --within 2 --strict-checks --gossip {}", foreign.gossip());
     eventually("the reason is named", || {
         try_at(&eu, &join).unwrap_err().contains("invalid peer certificate")
     });
@@ -148,7 +148,11 @@ fn a_region_that_does_not_belong_is_not_admitted() {
     certificates(dir.path(), "us");
     let mut founder = Region::new(dir.path(), "us", &[("eu", eu.gossip())]);
     founder.start();
-    refused(&eu, &format!("regions join us --gossip {}", founder.gossip()), "set `learner = true`");
+    refused(
+        &eu,
+        &format!("regions join us --strict-checks --gossip {}", founder.gossip()),
+        "set `learner = true`",
+    );
     assert_eq!(at(&eu, "regions remove us"), "us is no longer invited\n");
     assert_eq!(at(&eu, "read --stream probe --order global").lines().count(), 1);
 }

@@ -11,6 +11,7 @@ mod compression;
 mod conflicts;
 mod cursors;
 mod damage;
+mod defaults;
 mod deleting;
 mod encryption;
 mod export;

@@ -176,7 +176,7 @@ fn the_folders_of_each_release_reach_the_floor_by_themselves_and_can_be_finalize
         site.done(r#"aggregate do sheet-1 cells~merge~{"a1":7}"#);
         site.start("us");
         await_format(&site, Format::FLOOR);
-        site.done("upgrade finalize");
+        site.done("upgrade finalize --strict-checks");
         await_format(&site, Format::NEWEST);
         for name in ["eu", "us"] {
             site.end(name, "KILL");

@@ -442,13 +442,9 @@ impl Gateway {
             described(appended, streams, leader)
         };
         let appending = async {
-            let mut appended = if submission.condition.is_some() {
-                Box::pin(self.append_on_condition(shard, call, deadline, submission)).await?
-            } else {
-                shard.append_searched(Some(deadline), submission, None).await?
-            };
+            let mut appended =
+                self.append_once(shard, call, deadline, submission, sent, &streams).await?;
             if appended.repeated {
-                Box::pin(sent.check(shard, account, &appended)).await?;
                 // It may have come from another region, and its revisions count what was here by then.
                 let written = streams.iter().cloned().map(Target::Stream).collect();
                 appended.token.context.merge(&covering(shard, written).await);
@@ -478,6 +474,9 @@ impl Gateway {
             shard::AppendError::Refused(refusal) => refusal.into(),
             shard::AppendError::Unsearched(_) => {
                 Refusal::too_many("new events to check the condition in time", BUSY_RETRY).into()
+            }
+            shard::AppendError::Overlaps(_) => {
+                Refusal::too_many("appends with the same event ids", BUSY_RETRY).into()
             }
             shard::AppendError::Forgotten { until } => {
                 AppendError::Forgotten { until_unix_ms: until.unix_ms() }
@@ -607,7 +606,7 @@ fn check_regions(shard: &Shard, regions: u32) -> Result<(), Invalid> {
 }
 
 /// Returns the names of the streams written to, in the order in which the events first name them.
-fn streams_of(events: &[Event]) -> Vec<String> {
+pub(super) fn streams_of(events: &[Event]) -> Vec<String> {
     let mut streams: Vec<_> = events.iter().map(|event| &event.stream).collect();
     streams.dedup();
     if streams.len() > 1 {
@@ -658,8 +657,7 @@ mod tests {
                 payload: bytes::Bytes::new(),
             };
             let request = Request { producer: None, events: vec![event] };
-            let submission =
-                Submission { request, expectations: Vec::new(), condition: None, first_sent: None };
+            let submission = Submission::from(request);
             let mut append = Append { trace: TraceParent::parse(trace), ..submission.into() };
             keep_trace(&mut append, limits);
             let metadata = &append.submission.request.events[0].metadata;

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use anabranch_base::env::{Clock, blocking};
 use anabranch_core::groups::{
-    Dispatch, Found, Group, GroupRefused, Outcome, Receipt, Record, Request, Why, with_delay,
+    Dispatch, Found, Group, GroupRefused, HELD_MAX, Outcome, Receipt, Record, Request, Why,
+    with_delay,
 };
 use anabranch_core::refusal::Invalid;
 use anabranch_core::region::Region;
@@ -113,13 +114,14 @@ impl Gateway {
                 let taken = if is_full { Vec::new() } else { dispatch.take(now, group, request) };
                 (taken, dispatch.deadline(now), is_full)
             })?;
+            let (taken, has_dropped) = claim.drop_copies(request, taken).await?;
             if is_full && request.held.is_empty() {
                 return Err(Refusal::from(Why::Full.of(name, None)).into());
             }
             if !taken.is_empty() || Instant::now() >= until || self.is_stopping() {
                 return Ok(taken);
             }
-            if is_end {
+            if is_end && !has_dropped {
                 tokio::select! {
                     biased;
                     Ok(()) = applied.changed() => {}
@@ -360,6 +362,38 @@ impl Claim<'_> {
         Ok(())
     }
 
+    /// Settles the copies whose twins the group has passed. Returns the other receipts, and true if it has settled any.
+    ///
+    /// A copy waits in the lane of its twin. Passed any earlier, it would hide that twin from the next leader.
+    async fn drop_copies(
+        &self,
+        request: &Request,
+        taken: Vec<Receipt>,
+    ) -> Result<(Vec<Receipt>, bool), Refusal> {
+        if taken.is_empty() {
+            return Ok((taken, false));
+        }
+        let (copies, others): (Vec<_>, Vec<_>) = self.shard.state().region(|region| {
+            let (group, _) = era_of(self.shard, region, self.name)?;
+            let is_copy = |one: &Receipt| group.has_passed_twin(region.twins(), &one.dot);
+            Ok::<_, Refusal>(taken.into_iter().partition(is_copy))
+        })?;
+        let mut has_dropped = false;
+        for some in copies.chunks(HELD_MAX) {
+            let record =
+                Record::Settled(some.iter().map(|one| (one.clone(), Outcome::Done)).collect());
+            let deadline = Some(Instant::now() + SWEEP_WITHIN);
+            match self.shard.append_here(deadline, record.event(self.name).into()).await {
+                Ok(_) => has_dropped = true,
+                Err(error) => {
+                    tracing::debug!(group = self.name, %error, "copies of passed events wait for now");
+                    self.with(|dispatch, _, group| dispatch.take_back(group, request, some))?;
+                }
+            }
+        }
+        Ok((others, has_dropped))
+    }
+
     /// Reads a step of the log if more events are needed. Returns true if no further step is of use now.
     async fn read(&self, credits: usize) -> Result<bool, ClaimError> {
         let _reading = self.running.reading.lock().await;
@@ -376,8 +410,16 @@ impl Claim<'_> {
             let search = running.search.get_or_init(|| Search::of(&settings));
             let step = search.scan(&*state, read, |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-                let stamp = Some(bundle.stamp());
-                found.push(Found::new(&settings, dot, event.stream, stamp, event.encoded.len()));
+                let first = state.region(|region| {
+                    region.twins().copies_of(&dot.origin, dot.seq).first().cloned()
+                });
+                let stamp = bundle.stamp();
+                let one =
+                    Found::new(&settings, dot, event.stream, Some(stamp), event.encoded.len());
+                found.push(match first {
+                    Some(first) => one.behind(&settings, &first.dot, stamp),
+                    None => one,
+                });
             });
             step.map(|step| (found, step))
         })

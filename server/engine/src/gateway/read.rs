@@ -9,6 +9,7 @@
 pub use anabranch_base::keys::Plain;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_base::keys::{may_be_encrypted, names_in, plain};
@@ -16,14 +17,20 @@ use anabranch_core::atlas::access::Verb;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::residency::{WITHHELD, placeholder_json};
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
-use anabranch_core::{Bundle, Context, Dot, Event, EventRef, EventView, ReadOrder, Refusal};
+use anabranch_core::{
+    Bundle, Context, Dot, Event, EventRef, EventView, ReadOrder, Refusal, SessionToken,
+};
 use anabranch_log::store::StoreError;
 use anabranch_proto::v1::RecordedEvent;
+use anabranch_views::conflicts::ConflictError;
 use anabranch_views::read::{
-    self, Content, Frame, ReadError, Reader, Span, Spec, Target, is_cut, is_deleted_in,
+    self, Content, Delivered, Frame, ReadError, Reader, Span, Spec, Target, is_cut, is_deleted_in,
+    is_left_to_twin,
 };
 use bytes::Bytes;
+use tokio::time::{Instant, sleep_until};
 
+use super::outcomes::{Settled, settled};
 use super::{Gateway, Pass, Taken, seen_in};
 use crate::shard::{Shard, ShardState};
 
@@ -49,6 +56,11 @@ pub struct Reading {
     reader: Reader<ShardState>,
     /// Any shard: all of them share the keys.
     state: Arc<ShardState>,
+    heartbeat: Duration,
+    /// Set if losers are left out.
+    judge: Option<Gateway>,
+    /// Frame that waits for the outcomes of its events.
+    held: Option<Frame>,
     _quotas: Vec<Taken>,
 }
 
@@ -76,7 +88,7 @@ impl Gateway {
             shards.iter().for_each(|shard| passed.merge(&cursor.context.of_shard(shard.id())));
             *cursor = cursor.moved_to(passed).with_given(given.clone(), given);
         }
-        let session = spec.session;
+        let (session, heartbeat) = (spec.session, spec.heartbeat);
         self.check_session(&session).await?;
         spec.session = seen_in_all(&session, &shards)?;
         let states: Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
@@ -84,7 +96,7 @@ impl Gateway {
         // Events that have arrived during the wait are compared too.
         self.check_session(&session).await?;
         let reader = reader.having_seen(&session).on_account(Arc::clone(&pass.account));
-        Ok(Reading { reader, state, _quotas: quotas })
+        Ok(Reading { reader, state, heartbeat, judge: None, held: None, _quotas: quotas })
     }
 
     /// Counts events that are sent to a caller. A protocol may read more than it sends.
@@ -129,6 +141,55 @@ impl Reading {
         Self { reader: self.reader.with_short_runs(), ..self }
     }
 
+    /// Holds each event that can lose a conflict until its outcome is final, and leaves the losers out. The read must have no runs.
+    pub fn without_losers(self, gateway: &Gateway) -> Self {
+        Self { judge: Some(gateway.clone()), ..self }
+    }
+
+    /// Returns a frame without its losers, or else holds it and returns a heartbeat without a cursor.
+    #[anabranch_base::boxed]
+    async fn judged(&mut self, mut frame: Frame) -> Result<Frame, ReadError> {
+        let (Some(judge), Content::Batch(events)) = (&self.judge, &mut frame.content) else {
+            return Ok(frame);
+        };
+        let due = Instant::now() + self.heartbeat;
+        let settled = settled(judge.shards(), events, due).await;
+        self.reader.check_life()?;
+        let blocked_by = match settled {
+            Ok(Settled::Lost(lost)) => {
+                let mut lost = lost.into_iter();
+                let found = events.len();
+                events.retain(|Delivered { event: one, .. }| {
+                    let state = judge.shards().of_stream(&one.event.stream).state();
+                    // It may have been deleted while it was held.
+                    lost.next() == Some(false)
+                        && !is_cut(
+                            &**state,
+                            one.origin(),
+                            one.seq(),
+                            &one.event.stream,
+                            &one.event.kind,
+                        )
+                });
+                self.reader.uncount(found - events.len());
+                if events.is_empty() {
+                    frame.content = Content::Heartbeat { blocked_by: Vec::new() };
+                }
+                return Ok(frame);
+            }
+            Ok(Settled::WaitFor(blocked_by)) => blocked_by,
+            Err(ConflictError::Store(error)) => return Err(error.into()),
+            Err(ConflictError::Closed) => return Err(ReadError::Closed),
+            Err(_) => {
+                sleep_until(due).await;
+                vec!["the search for conflicts".to_owned()]
+            }
+        };
+        self.held = Some(frame);
+        let token = SessionToken { context: Context::new() };
+        Ok(Frame { content: Content::Heartbeat { blocked_by }, cursor: None, token })
+    }
+
     /// Does the same as [`Reader::uncount`].
     pub fn uncount(&mut self, events: usize) {
         self.reader.uncount(events);
@@ -137,7 +198,11 @@ impl Reading {
     /// Does the same as [`Reader::next`], and adds the payload of each event of a batch. Runs are sent as they are stored.
     #[anabranch_base::boxed]
     pub async fn next_frame(&mut self) -> Result<Option<(Frame, Vec<Plain>)>, ReadError> {
-        let Some(frame) = self.reader.next().await? else { return Ok(None) };
+        let next = if self.held.is_some() { self.held.take() } else { self.reader.next().await? };
+        let Some(mut frame) = next else { return Ok(None) };
+        if self.judge.is_some() {
+            frame = self.judged(frame).await?;
+        }
         let mut payloads = Vec::new();
         match &frame.content {
             Content::Batch(events) => {
@@ -177,14 +242,19 @@ pub fn leased(
     Ok(Some(plain(state.keys(), &bundle.view(event))?))
 }
 
-/// Returns the payload of an event for a caller who may read its whole category; `None` if the event is deleted.
+/// Returns the payload of an event for a caller who may read its whole category in this order; `None` if the event is deleted,
+/// or is left to its twin.
 #[inline]
 pub fn payload(
     state: &ShardState,
     bundle: &Bundle,
     event: &EventRef<'_>,
+    order: ReadOrder,
 ) -> Result<Option<Plain>, StoreError> {
-    if is_deleted_in(state, bundle, event) {
+    let names = (event.stream, event.kind);
+    if is_deleted_in(state, bundle, event)
+        || is_left_to_twin(state, (bundle.origin(), event.seq), names, order, None)
+    {
         return Ok(None);
     }
     if !may_be_encrypted(event.payload) {

@@ -60,32 +60,65 @@ impl Sent {
 
     fn compare(&self, state: &ShardState, dots: &[Dot]) -> Result<(), AppendError> {
         let stored = by_dots(state.store(), dots.to_vec(), |one| one.event).map_err(unreadable)?;
-        let own = state.region(|region| region.origin().map(|own| own.region.clone()));
-        let no_tags = hash(std::iter::empty());
         for (nth, dot) in dots.iter().enumerate() {
-            let Some(stored) = stored.get(dot).filter(|one| !one.is_stub()) else { continue };
-            if hash(stored.tags()) != self.tags.get(nth).copied().unwrap_or(no_tags) {
-                return Err(self.reused(state));
-            }
-            if let Some(holders) = stored.withheld() {
-                if !self.is_commit && own.as_ref().is_none_or(|own| !holders.contains(own)) {
-                    let stream = stored.stream.to_string();
-                    return Err(Refusal::from(Withheld { stream, holders }).into());
-                }
-            } else if let Some(sent) = self.plain.as_ref().and_then(|plain| plain.events.get(nth)) {
-                if differs(state, stored, sent).map_err(unreadable)? {
-                    return Err(self.reused(state));
-                }
-            } else if stored.is_resident() {
-                let reason = "the first attempt has just arrived; send the append again".to_owned();
-                return Err(AppendError::Unknown { reason });
-            }
+            stored.get(dot).map_or(Ok(()), |stored| self.compare_one(state, nth, stored, None))?;
         }
         Ok(())
     }
 
+    /// Compares one event with the stored one. `submitted` is that event, unless the sequencer has compared its content.
+    pub(super) fn compare_one(
+        &self,
+        state: &ShardState,
+        nth: usize,
+        stored: &EventView,
+        submitted: Option<&Event>,
+    ) -> Result<(), AppendError> {
+        if stored.is_stub() {
+            return Ok(());
+        }
+        let reused = || match submitted.and_then(|event| event.id) {
+            Some(id) => Refusal::IdReused { id }.into(),
+            None => self.reused(state),
+        };
+        let tags = self.tags.get(nth).copied().unwrap_or_else(|| hash(std::iter::empty()));
+        if hash(stored.tags()) != tags || submitted.is_some_and(|event| *event.kind != *stored.kind)
+        {
+            return Err(reused());
+        }
+        let plain = self.plain.as_ref().and_then(|plain| plain.events.get(nth));
+        if let Some(holders) = stored.withheld() {
+            let own = state.region(|region| region.origin().map(|own| own.region.clone()));
+            if !self.is_commit && own.is_none_or(|own| !holders.contains(&own)) {
+                let stream = stored.stream.to_string();
+                return Err(Refusal::from(Withheld { stream, holders }).into());
+            }
+        } else if let Some(sent) = plain.or(submitted) {
+            if differs(state, stored, sent).map_err(unreadable)? {
+                return Err(reused());
+            }
+        } else if stored.is_resident() {
+            let reason = "the first attempt has just arrived; send the append again".to_owned();
+            return Err(AppendError::Unknown { reason });
+        }
+        Ok(())
+    }
+
+    /// Keeps only some events, here and in the request. Its sequence stands for all of them, so the ids must do without it.
+    pub(super) fn keep(&mut self, request: &mut Request, is_kept: &[bool]) {
+        fn retain<T>(all: &mut Vec<T>, is_kept: &[bool]) {
+            let mut is_kept = is_kept.iter();
+            all.retain(|_| is_kept.next() == Some(&true));
+        }
+        retain(&mut request.events, is_kept);
+        retain(&mut self.tags, is_kept);
+        self.plain.iter_mut().for_each(|plain| retain(&mut plain.events, is_kept));
+        self.id = request.events.iter().find_map(|event| event.id);
+        (self.producer, request.producer) = (None, None);
+    }
+
     /// Names the key by which the sequencer has recognised the request. It tries the producer's sequence first.
-    fn reused(&self, state: &ShardState) -> AppendError {
+    pub(super) fn reused(&self, state: &ShardState) -> AppendError {
         let is_known = |tag| state.region(|region| region.receipt_of(tag).is_some());
         AppendError::Refused(match self.id.filter(|_| !self.producer.is_some_and(is_known)) {
             Some(id) => Refusal::IdReused { id },
@@ -138,7 +171,7 @@ fn differs(state: &ShardState, stored: &EventView, sent: &Event) -> Result<bool,
     }
 }
 
-fn unreadable(error: StoreError) -> AppendError {
+pub(super) fn unreadable(error: StoreError) -> AppendError {
     AppendError::Unknown { reason: format!("the first attempt cannot be read: {error}") }
 }
 

@@ -34,7 +34,13 @@ pub fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
     let first_sent = duration(message.first_sent_ms_ago);
     let request = Request { producer, events };
     Ok(Append {
-        submission: Submission { request, expectations, condition, first_sent },
+        submission: Submission {
+            request,
+            expectations,
+            condition,
+            first_sent,
+            regional_checks: message.regional_checks,
+        },
         seen: read_token(message.session_token)?.context,
         seen_within: duration(message.session_deadline_ms.into()),
         regions: message.regions,
@@ -159,7 +165,8 @@ fn short_ms(duration: Option<Duration>) -> u32 {
 
 /// Writes an append. Payloads are not copied.
 pub(super) fn append(append: Append) -> v1::AppendRequest {
-    let Submission { request, expectations, condition, first_sent } = append.submission;
+    let Submission { request, expectations, condition, first_sent, regional_checks } =
+        append.submission;
     let condition = condition.map(|condition| v1::Expectation::from(*condition));
     v1::AppendRequest {
         events: request.events.into_iter().map(Into::into).collect(),
@@ -172,6 +179,7 @@ pub(super) fn append(append: Append) -> v1::AppendRequest {
         session_deadline_ms: short_ms(append.seen_within),
         first_sent_ms_ago: ms(first_sent),
         traceparent: append.trace.map(|trace| trace.to_string()).unwrap_or_default(),
+        regional_checks,
         // Its record is among the events.
         done: None,
     }

@@ -56,6 +56,9 @@ pub enum AppendError {
     /// The log has to be searched for its condition, which the gateway does. Nothing was written.
     #[error("the cursor of the condition is too far behind the log")]
     Unsearched(Box<Submission>),
+    /// Other appends have some of its event ids. The gateway compares those events, and leaves them out. Nothing was written.
+    #[error("some of its event ids belong to events of another append")]
+    Overlaps(Box<Submission>),
     /// It was written long ago or never, and the region cannot tell any more. Nothing was written now.
     #[error(
         "it was appended long ago or never, and this region cannot tell any more: requests up to Unix \
@@ -223,15 +226,29 @@ impl Shard {
             Err(_) if claim.take() => return Err(Refusal::no_leader(NOT_TAKEN_UP).into()),
             Err(_) => return Err(unknown("no outcome before the deadline")),
         };
-        let mut context = Context::new();
-        let origin = &done.receipt.origin;
-        let first = done.receipt.first;
-        let last = first.plus(u64::from(done.receipt.events) - 1);
-        context.advance(origin, last);
-        context.add_stamps(last_stamps(&**self.state(), ReadOrder::Regional));
-        let token = SessionToken { context };
         let Done { receipt, repeated, entry } = done;
-        Ok(Appended { receipt, repeated, regions: 1, token, entry })
+        Ok(Appended { entry, ..self.acknowledge(receipt, repeated) })
+    }
+
+    /// Returns the result of an append that this node has applied.
+    pub(crate) fn acknowledge(&self, receipt: Arc<Receipt>, repeated: bool) -> Appended {
+        let mut context = Context::new();
+        context.advance(&receipt.origin, receipt.first.plus(u64::from(receipt.events) - 1));
+        context.add_stamps(last_stamps(&**self.state(), ReadOrder::Regional));
+        Appended { receipt, repeated, regions: 1, token: SessionToken { context }, entry: None }
+    }
+
+    /// Waits until all members are known to hold what this region has written so far, but not beyond `deadline`.
+    pub async fn await_heard_by_all(&self, deadline: Instant) {
+        let inner = &self.inner;
+        let written = inner.state.region(|region| {
+            let own = region.origin()?;
+            Some((own.clone(), region.frontier().seq(own), region.members().len()))
+        });
+        let Some((own, last, members)) = written else { return };
+        while inner.inlet.holders(&inner.state, &own, last) < members && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     }
 
     /// Waits until `wanted` regions are known to hold the append with its payloads, but at most `within`.
@@ -326,12 +343,7 @@ mod tests {
             let request = Request { producer: None, events: vec![event(texts, entries); 3] };
             let mut encoded = Vec::new();
             request.encode(&mut encoded);
-            let weight = weight(&Submission {
-                request,
-                expectations: Vec::new(),
-                condition: None,
-                first_sent: None,
-            });
+            let weight = weight(&Submission::from(request));
             let bytes = encoded.len();
             assert!(
                 bytes <= weight && weight < bytes + 64 * (4 + 3 * entries),

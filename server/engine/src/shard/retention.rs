@@ -127,7 +127,8 @@ impl Shard {
                 let expected = Expected::Revision(head.next_revision - 1);
                 let mut expectations = vec![Expectation { stream: stream.clone(), expected }];
                 expectations.extend_from_slice(sweeper.expectations());
-                let submission = Submission { expectations, ..record.event().into() };
+                let submission =
+                    Submission { expectations, regional_checks: true, ..record.event().into() };
                 match self.append_here(Some(Instant::now() + APPEND_WITHIN), submission).await {
                     Err(AppendError::Refused(Refusal::WrongRevision { found, .. })) => {
                         // A stream has got an event just before it would have expired.

@@ -15,6 +15,7 @@ use anabranch_core::{Command, Context, Origin, RegionName, planted, subject};
 use anabranch_log::derived::heads::{HeadCounts, HeadFiles};
 use anabranch_log::store::{Sealing, Store};
 use anabranch_views::read::{Listeners, View};
+use anabranch_views::twins;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -360,7 +361,8 @@ impl ShardState {
         let mut region = self.region.write();
         let mut sealing = Sealing::NotDue;
         let apply = |(entry, command): &(u64, Arc<Command>)| {
-            let outcome = region.apply(command);
+            let mut alike = Vec::new();
+            let outcome = region.apply_noting(command, &mut alike);
             match &outcome {
                 Outcome::Accepted => {
                     if let Some(keys) = &self.keys {
@@ -379,6 +381,9 @@ impl ShardState {
                     }
                     if self.store.applied(*entry, command) == Sealing::Due {
                         sealing = Sealing::Due;
+                    }
+                    if let Err(error) = twins::pair(&mut region, &self.store, command, &alike) {
+                        tracing::warn!(entry, %error, "cannot look for the copies of retried events; readers of this node may get both");
                     }
                 }
                 Outcome::Refused(refused) => {

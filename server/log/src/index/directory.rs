@@ -28,6 +28,10 @@ const MAGIC: &[u8; 8] = b"ANABRIDX";
 const VERSION: u16 = 1;
 /// Bytes of memory that are reserved for each event when a file is built. Real files need less.
 const BYTES_AN_EVENT: usize = 8;
+/// Flags in the footer of the terms.
+pub(crate) const IS_BY_POSITION: u8 = 1;
+pub(crate) const HAS_KEYS: u8 = 2;
+
 pub(crate) const HEADER_BYTES: usize = 8 + 2 + 16 + 8 + 8 + 4 + 4 + 4 + 4;
 
 /// The fixed beginning of an index file.
@@ -88,6 +92,8 @@ pub(crate) struct Directory {
     pub(crate) terms: Option<Terms>,
     /// True if the rows of each stream hash are known to be sorted by position too.
     pub(crate) is_by_position: bool,
+    /// True if its terms include the retry keys.
+    pub(crate) has_keys: bool,
     /// Estimate of its size in memory.
     pub(crate) bytes: usize,
 }
@@ -110,7 +116,7 @@ pub(crate) fn build_file(log_id: [u8; 16], rows: SegmentRows) -> Vec<u8> {
     let is_by_position = streams.is_sorted_by_key(|row| (row.hash, row.position));
     let mut out = Output { tag, offset: 0, bytes: file };
     let mut footer = terms.write(&mut out);
-    footer.put_byte(is_by_position.into());
+    footer.put_byte(if is_by_position { HAS_KEYS | IS_BY_POSITION } else { HAS_KEYS });
     out.block(&footer);
     let mut file = out.bytes;
     let directory = Directory {
@@ -204,6 +210,7 @@ impl Directory {
             bytes: 512 + 3 * r.remaining(),
             terms: None,
             is_by_position: false,
+            has_keys: false,
             start: Frontier::decode(r)?.into(),
             end: Frontier::decode(r)?.into(),
             entries: list(r, "entry blocks", 18, |r| {

@@ -13,12 +13,17 @@ pub(crate) fn build(keys: &[u64]) -> Vec<Vec<u8>> {
     let pages = bytes.div_ceil(PAGE_BYTES);
     let mut filter = vec![vec![0u8; bytes.min(PAGE_BYTES)]; pages];
     for key in keys {
-        let page = &mut filter[page_of(*key, pages)];
-        for bit in bits(*key, page.len()) {
-            page[bit / 8] |= 1 << (bit % 8);
-        }
+        insert(&mut filter[page_of(*key, pages)], *key);
     }
     filter
+}
+
+/// Adds a key to the page that [`page_of`] names.
+#[inline]
+pub(crate) fn insert(page: &mut [u8], key: u64) {
+    for bit in bits(key, page.len()) {
+        page[bit / 8] |= 1 << (bit % 8);
+    }
 }
 
 /// Returns the number of the page, out of `pages`, that holds the bits of `key`.
@@ -28,6 +33,7 @@ pub(crate) fn page_of(key: u64, pages: usize) -> usize {
 }
 
 /// Returns true if the filter may contain the key. `page` is the one that [`page_of`] names.
+#[inline]
 pub(crate) fn may_contain(page: &[u8], key: u64) -> bool {
     !page.is_empty() && bits(key, page.len()).all(|bit| page[bit / 8] & (1 << (bit % 8)) != 0)
 }

@@ -60,10 +60,10 @@ impl Home {
     }
 
     /// Returns a part without reading its file.
-    pub(super) fn unread(&self, span: Span, has_terms: bool) -> Part {
+    pub(super) fn unread(&self, span: Span, is_current: bool) -> Part {
         let first_entry = span.entries.start;
         let file = self.file(self.source(first_entry), first_entry);
-        Part::unread(self.clone(), file, span, has_terms)
+        Part::unread(self.clone(), file, span, is_current)
     }
 
     fn file(&self, source: Source, first_entry: u64) -> BlockFile {

@@ -28,7 +28,7 @@ const MERGED_BYTES_MAX: u64 = 512 << 20;
 const STEP_BYTES: u64 = 256 << 10;
 /// Bytes after which the new file is synced, so that a sync of the log never waits for many.
 const SYNC_BYTES: u64 = 4 << 20;
-const KEYS_END: u64 = 1 << KEY_BITS;
+pub(super) const KEYS_END: u64 = 1 << KEY_BITS;
 
 /// A summary that is being written.
 pub(crate) struct Merge {
@@ -87,12 +87,12 @@ impl EventIndex {
         Ok(true)
     }
 
-    /// Discards one summary that lacks terms which its index files have by now. Returns false if there is none.
+    /// Discards one summary that lacks terms or keys which its index files have by now. Returns false if there is none.
     pub(crate) fn discard_outdated(&self) -> bool {
         let summaries = self.shared.state.read().summaries.clone();
         let is_upgraded = |segment: &Segment| {
-            !segment.has_terms
-                && self.part(segment.span.entries.start).is_some_and(|part| part.has_terms())
+            !segment.is_current
+                && self.part(segment.span.entries.start).is_some_and(|part| part.is_current())
         };
         let outdated = summaries.iter().find(|summary| summary.segments.iter().any(is_upgraded));
         outdated.inspect(|summary| self.discard(summary)).is_some()
@@ -155,9 +155,9 @@ impl Merge {
         }
         for part in parts {
             bytes += part.file.len()?;
-            let terms = part.open()?.directory.terms;
-            let segment = Segment { span: part.span.clone(), has_terms: terms.is_some() };
-            merge.add(&[segment], &part.file, terms)?;
+            let directory = part.open()?.directory;
+            let segment = Segment { span: part.span.clone(), is_current: directory.has_keys };
+            merge.add(&[segment], &part.file, directory.terms)?;
         }
         merge.keys.end = KEYS_END.div_ceil(bytes / STEP_BYTES + 1);
         Ok(merge)

@@ -1,4 +1,4 @@
-//! Finds events in the log: by regional position, by stream, by category, type or tag, by origin, or by time.
+//! Finds events in the log: by regional position, by stream, by category, type, tag or retry key, by origin, or by time.
 //!
 //! The log is the only copy of the events; the index only holds their places. Entries that are not sealed yet
 //! are indexed in memory ([`tail`]). When a segment is sealed and all its entries are applied, an immutable
@@ -16,6 +16,7 @@ mod file;
 pub(crate) mod filter;
 mod frontier;
 mod home;
+mod keys;
 mod layouts;
 mod listed;
 mod look_up;
@@ -50,10 +51,12 @@ use parking_lot::{Mutex, RwLock};
 pub(crate) use directory::without_terms;
 pub use frontier::{Frontier, Head};
 pub(crate) use home::Home;
+pub(crate) use keys::Visited;
 pub(crate) use part::Span;
 pub use place::{BundlePlace, Candidates, Direction, EntryPlace, StreamPlace, Wanted};
 pub(crate) use remote::Remote;
 pub(crate) use summary::{Summary, name_of as summary_name};
+pub(crate) use terms::key_of;
 
 use crate::disk::{Disk, OpenMode};
 
@@ -330,10 +333,10 @@ impl EventIndex {
         self.shared.state.read().part(first_entry).cloned()
     }
 
-    /// Returns the entries of the first segment from `entry` on whose index file had no terms when it was last seen.
-    pub(crate) fn next_without_terms(&self, entry: u64) -> Option<Range<u64>> {
+    /// Returns the entries of the first segment from `entry` on whose index file was of an earlier release when it was last seen.
+    pub(crate) fn next_outdated(&self, entry: u64) -> Option<Range<u64>> {
         let state = self.shared.state.read();
-        let part = state.sealed[state.nth_of(entry)..].iter().find(|part| !part.has_terms())?;
+        let part = state.sealed[state.nth_of(entry)..].iter().find(|part| !part.is_current())?;
         Some(part.span.entries.clone())
     }
 
@@ -342,9 +345,9 @@ impl EventIndex {
         self.shared.has_missed_tags.load(Ordering::Relaxed)
     }
 
-    /// Reads the directory of an index file. Returns true if the file has terms.
-    pub(crate) fn has_terms(&self, first_entry: u64) -> Result<bool, IndexError> {
-        self.part(first_entry).map_or(Ok(false), |part| Ok(part.open()?.directory.terms.is_some()))
+    /// Reads the directory of an index file. Returns true if the file has terms and retry keys.
+    pub(crate) fn is_current(&self, first_entry: u64) -> Result<bool, IndexError> {
+        self.part(first_entry).map_or(Ok(false), |part| Ok(part.open()?.directory.has_keys))
     }
 
     /// Replaces a whole index file. Unlike [`install`](Self::install), it fails if the disk does.

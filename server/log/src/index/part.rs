@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::IndexError;
-use super::directory::{Directory, HEADER_BYTES, Header};
+use super::directory::{Directory, HAS_KEYS, HEADER_BYTES, Header, IS_BY_POSITION};
 use super::file::BlockFile;
 use super::frontier::Frontier;
 use super::home::Home;
@@ -31,13 +31,13 @@ pub(crate) struct Part {
     pub(crate) span: Span,
     pub(crate) home: Home,
     pub(crate) file: BlockFile,
-    has_terms: AtomicBool,
+    is_current: AtomicBool,
 }
 
 impl Part {
     /// Returns a part that a summary or a manifest describes, without reading its file.
-    pub(crate) fn unread(home: Home, file: BlockFile, span: Span, has_terms: bool) -> Self {
-        Self { span, home, file, has_terms: has_terms.into() }
+    pub(crate) fn unread(home: Home, file: BlockFile, span: Span, is_current: bool) -> Self {
+        Self { span, home, file, is_current: is_current.into() }
     }
 
     /// Returns the part that a file describes.
@@ -48,9 +48,9 @@ impl Part {
         Ok(part)
     }
 
-    /// Returns false if the file was one of release 0.2.0 or older when it was last seen.
-    pub(crate) fn has_terms(&self) -> bool {
-        self.has_terms.load(Ordering::Relaxed)
+    /// Returns false if the file was one of release 0.5.0 or older when it was last seen.
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Relaxed)
     }
 
     pub(crate) fn open(&self) -> Result<SealedPart<'_>, IndexError> {
@@ -72,7 +72,7 @@ impl Part {
     }
 
     fn keep(&self, directory: Directory) -> Arc<Directory> {
-        self.has_terms.store(directory.terms.is_some(), Ordering::Relaxed);
+        self.is_current.store(directory.has_keys, Ordering::Relaxed);
         let directory = Arc::new(directory);
         self.file.files.directories.keep(self.file.id, directory.clone(), directory.bytes);
         directory
@@ -92,10 +92,12 @@ fn read_directory(file: &BlockFile) -> Result<(Span, Directory), IndexError> {
     }
     let mut directory = Directory::decode(bytes).map_err(|_| file.damaged("directory"))?;
     if directory.filter.last().is_some_and(|page| page.range().end < range.start) {
-        (directory.terms, directory.is_by_position) =
-            file.footer(range.start, Terms::BYTES + 1, |reader| {
-                Ok((Some(Terms::decode(reader)?), reader.byte("order")? == 1))
-            })?;
+        let (terms, flags) = file.footer(range.start, Terms::BYTES + 1, |reader| {
+            Ok((Terms::decode(reader)?, reader.byte("flags")?))
+        })?;
+        directory.terms = Some(terms);
+        directory.is_by_position = flags & IS_BY_POSITION != 0;
+        directory.has_keys = flags & HAS_KEYS != 0;
     }
     let entries = file.tag.first_entry..header.end_entry;
     Ok((Span { entries, start: directory.start.clone(), end: directory.end.clone() }, directory))

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use anabranch_core::event::RetryKey;
 use anabranch_core::query::Item;
 use anabranch_core::{Chain, Seq, Stamp};
 
@@ -110,6 +111,8 @@ pub enum Wanted<'a> {
     Kinds(&'a (dyn Fn(&str) -> bool + Sync)),
     /// Events that match this item of a query.
     Item(&'a Item),
+    /// The event that has this retry key.
+    Key(RetryKey),
 }
 
 /// Result of a search by names.

@@ -8,6 +8,7 @@ use anabranch_core::planted::{self, Bug};
 use hashbrown::HashTable;
 
 use super::block::Output;
+use super::keys::Keys;
 use super::rows::NameHash;
 use super::runs::Union;
 use super::tags::Tags;
@@ -121,8 +122,13 @@ pub(crate) struct SegmentTerms {
 }
 
 impl SegmentTerms {
-    /// Copies the first positions of `fields` and `tags`.
-    pub(crate) fn new(fields: &ByField<Postings>, tags: &Tags, positions: Range<u64>) -> Self {
+    /// Copies the first positions of `fields`, `tags` and `keys`.
+    pub(crate) fn new(
+        fields: &ByField<Postings>,
+        tags: &Tags,
+        keys: &Keys,
+        positions: Range<u64>,
+    ) -> Self {
         let mut terms = Self::default();
         let is_in = |run: &Range<u64>| run.start < positions.end;
         let mut add = |key, run: &Range<u64>| {
@@ -150,12 +156,16 @@ impl SegmentTerms {
             terms.hashes.push(hash);
             runs.iter().take_while(|run| is_in(run)).for_each(|run| add(key_of(hash), run));
         }
+        // The filter of the file leaves them out, because the store has one of all keys.
+        for (key, at) in keys.all().filter(|(_, at)| positions.contains(at)) {
+            add(key_of(key), &(at..at + 1));
+        }
         terms
     }
 
     /// Does the same as [`Terms::write`], after writing the tree.
     pub(crate) fn write(mut self, out: &mut Output) -> Vec<u8> {
-        self.rows.sort_by_key(|row| (row.key, row.at));
+        self.rows.sort_unstable_by_key(|row| (row.key, row.at));
         self.rows.dedup_by(join);
         let lost = u64::from(planted::is(Bug::TermRunEndsEarly));
         let mut tree = TreeWriter::default();

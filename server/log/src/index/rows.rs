@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use anabranch_core::event::RequestRef;
 use anabranch_core::{Command, EventRef, Origin, Seq, Stamp, event};
 
 use super::frontier::{Frontier, Head, raised_to};
+use super::keys::Keys;
 use super::place::{BundlePlace, EntryPlace};
 use super::postings::{Postings, SegmentTerms};
 use super::tables::StreamRow;
@@ -54,6 +56,7 @@ pub(crate) struct Rows {
     gaps: Vec<(usize, u64)>,
     pub(crate) postings: ByField<Postings>,
     pub(crate) tags: Tags,
+    pub(crate) keys: Keys,
     pub(crate) bundles: BTreeMap<Origin, Vec<BundlePlace>>,
     /// Stamps to which commands without events raised the log's last stamp, by entry.
     promises: Vec<(u64, Stamp)>,
@@ -69,6 +72,7 @@ impl Rows {
             gaps: Vec::new(),
             postings: Field::ALL.map(Postings::new),
             tags: Tags::default(),
+            keys: Keys::default(),
             bundles: BTreeMap::new(),
             promises: Vec::new(),
         }
@@ -108,6 +112,10 @@ impl Rows {
                 continue;
             }
             let requests = bundle.look();
+            let start = self.end_position();
+            for (key, event) in requests.iter().flat_map(RequestRef::retry_keys) {
+                self.keys.push(key, start + (event.seq.0 - bundle.first().0));
+            }
             let alike =
                 |a: &EventRef<'_>, b: &EventRef<'_>| (a.stream, a.kind) == (b.stream, b.kind);
             let mut revisions = placed.revisions.iter().copied();
@@ -173,7 +181,7 @@ impl Rows {
             entry_range: self.first_entry..end,
             entries,
             streams,
-            terms: SegmentTerms::new(&self.postings, &self.tags, start..next_position),
+            terms: SegmentTerms::new(&self.postings, &self.tags, &self.keys, start..next_position),
             bundles,
         }
     }
@@ -187,6 +195,7 @@ impl Rows {
         self.gaps.iter_mut().for_each(|(next, _)| *next -= events);
         self.postings.iter_mut().for_each(|postings| postings.drop_before(start.next_position));
         self.tags.drop_before(start.next_position);
+        self.keys.drop_before(start.next_position);
         self.promises.drain(..self.promises_before(end));
         for places in self.bundles.values_mut() {
             let count = places.partition_point(|place| place.entry < end);

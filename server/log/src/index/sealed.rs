@@ -224,6 +224,7 @@ impl SealedPart<'_> {
             // A file without terms has no tags in its filter, though its events may have some.
             (Probe::Tag(hash), Some(_)) if !self.may_contain(hash)? => {}
             (Probe::Stream(hash), _) => self.find_stream(hash, union)?,
+            (Probe::Key(_), _) if !self.directory.has_keys => union.add_all(),
             (_, None) => union.add_all(),
             (_, Some(terms)) => match terms.keys(self.file, probe, hash)? {
                 Some(keys) => keys.iter().try_for_each(|key| self.find_term(terms, *key, union))?,

@@ -26,6 +26,9 @@ use crate::disk::OpenMode;
 /// Name of the summary that is being written.
 pub(crate) const UNFINISHED: &str = "next.sum-new";
 
+/// Mark of a segment with terms and retry keys. Earlier releases wrote 1 for terms alone.
+const CURRENT: u8 = 3;
+
 /// An open summary.
 pub(crate) struct Summary {
     pub(crate) file: BlockFile,
@@ -33,13 +36,16 @@ pub(crate) struct Summary {
     pub(crate) terms: Terms,
     /// Never empty.
     pub(crate) segments: Vec<Segment>,
+    /// True if it has the retry keys of all its segments.
+    pub(crate) has_keys: bool,
 }
 
 /// A segment as its summary has seen it.
 #[derive(Clone)]
 pub(crate) struct Segment {
     pub(crate) span: Span,
-    pub(crate) has_terms: bool,
+    /// True if its file had terms and retry keys.
+    pub(crate) is_current: bool,
 }
 
 /// A search in a summary: takes the number of a segment, and returns the first one from there that may match.
@@ -68,10 +74,10 @@ pub(crate) fn tag_of(log_id: [u8; 16], entries: &Range<u64>) -> FileTag {
 pub(crate) fn write_end(segments: &[Segment], mut footer: Vec<u8>, out: &mut Output) {
     let mut content = Vec::new();
     segments[0].span.start.encode(&mut content);
-    for Segment { span, has_terms } in segments {
+    for Segment { span, is_current } in segments {
         content.put_varint(span.entries.end);
         span.end.encode(&mut content);
-        content.put_byte(u8::from(*has_terms));
+        content.put_byte(if *is_current { CURRENT } else { 0 });
     }
     out.block(&content).encode(&mut footer);
     out.block(&footer);
@@ -84,7 +90,7 @@ fn read_segments(mut entry: u64, reader: &mut Reader) -> Result<Vec<Segment>, De
         let entries = entry..reader.varint("entry")?;
         let span = Span { entries, start, end: Arc::new(Frontier::decode(reader)?) };
         (entry, start) = (span.entries.end, span.end.clone());
-        segments.push(Segment { span, has_terms: reader.byte("terms")? == 1 });
+        segments.push(Segment { span, is_current: reader.byte("terms")? == CURRENT });
     }
     Ok(segments)
 }
@@ -106,7 +112,8 @@ impl Summary {
         })?;
         let segments =
             file.decode(at, "segments", Caching::Skip, |reader| read_segments(segment, reader))?;
-        Ok(Self { file, bytes, terms, segments })
+        let has_keys = segments.iter().all(|segment| segment.is_current);
+        Ok(Self { file, bytes, terms, segments, has_keys })
     }
 
     pub(crate) fn entries(&self) -> Range<u64> {
@@ -153,6 +160,9 @@ impl Summary {
         direction: Direction,
         hash: NameHash,
     ) -> Result<Option<u64>, IndexError> {
+        if !self.has_keys && probes.iter().any(|probe| matches!(probe, Probe::Key(_))) {
+            return Ok(Some(from));
+        }
         let needs_terms = probes.iter().any(|probe| !matches!(probe, Probe::Stream(_)));
         let mut keys = Vec::from_iter(needs_terms.then_some(WITHOUT_TERMS));
         for probe in probes {
@@ -251,8 +261,8 @@ impl EventIndex {
                 && shared.home.read(last.entries.start).is_ok_and(|part| part.span == *last)
         })?;
         let mut state = shared.state.write();
-        for Segment { span, has_terms } in summary.segments.iter().cloned() {
-            state.adopt(shared.home.unread(span, has_terms), shared.hash);
+        for Segment { span, is_current } in summary.segments.iter().cloned() {
+            state.adopt(shared.home.unread(span, is_current), shared.hash);
         }
         let loaded = summary.segments.len();
         state.summaries.push(Arc::new(summary));

@@ -193,6 +193,7 @@ impl Tail {
             }
             Probe::Name(field, hash) => postings[field as usize].find(hash, union),
             Probe::Tag(hash) => self.rows.tags.find(hash, union),
+            Probe::Key(key) => self.rows.keys.find(key, union),
             Probe::Accepted(field, _) => postings[field as usize].find_accepted(accepted, union),
         }
     }

@@ -67,6 +67,7 @@ pub(crate) enum Probe<'a> {
     Stream(u64),
     Name(Field, u64),
     Tag(u64),
+    Key(u64),
     Accepted(Field, &'a dyn Fn(&str) -> bool),
 }
 
@@ -80,6 +81,7 @@ impl<'a> Probe<'a> {
             Wanted::Kind(name) => named(Field::Kind, name),
             Wanted::Categories(accepts) => Self::Accepted(Field::Category, accepts),
             Wanted::Kinds(accepts) => Self::Accepted(Field::Kind, accepts),
+            Wanted::Key(key) => Self::Key(key.0),
             Wanted::Item(_) => return None,
         })
     }
@@ -155,7 +157,7 @@ impl Terms {
         hash: NameHash,
     ) -> Result<Option<Vec<u64>>, IndexError> {
         let (field, accepts) = match probe {
-            Probe::Stream(hash) | Probe::Name(_, hash) | Probe::Tag(hash) => {
+            Probe::Stream(hash) | Probe::Name(_, hash) | Probe::Tag(hash) | Probe::Key(hash) => {
                 return Ok(Some(vec![key_of(hash)]));
             }
             Probe::Accepted(field, accepts) => (field, accepts),

@@ -291,6 +291,9 @@ impl PreparedSnapshot {
             draft.stage(&snapshot)?;
         }
         let change = if purge.is_some() { Change::Purge } else { Change::Install };
+        if purge.is_none() {
+            store.shared.key_filter.clear();
+        }
         store.switch(draft, snapshot.clone(), change)?;
         Ok(snapshot)
     }

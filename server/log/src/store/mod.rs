@@ -17,6 +17,7 @@ mod fetch;
 mod format3;
 mod generation;
 mod kept;
+mod keyed;
 mod manifest;
 mod new_file;
 mod parts;
@@ -193,7 +194,7 @@ pub struct StoreOptions {
     pub log_id: [u8; 16],
     /// Bytes of decoded commands that stay in memory.
     pub command_cache_bytes: usize,
-    /// Bytes of index blocks and directories that stay in memory.
+    /// Bytes of index blocks and directories that stay in memory. The filter of retry keys takes up to half as many more.
     pub index_cache_bytes: usize,
 }
 
@@ -238,6 +239,7 @@ struct Shared {
     /// Bytes applied since the last check for a sealed segment.
     unchecked_bytes: AtomicU64,
     upgrade: Mutex<tend::Upgrade>,
+    key_filter: keyed::KeyFilter,
 }
 
 /// Number of applied bytes after which the store checks again for a sealed segment.
@@ -306,6 +308,7 @@ impl Store {
             commands: ClockCache::new(options.command_cache_bytes),
             unchecked_bytes: AtomicU64::new(0),
             upgrade: Mutex::default(),
+            key_filter: keyed::KeyFilter::new(options.index_cache_bytes / 2),
         };
         Ok(Self { shared: Opaque::new(shared) })
     }
@@ -363,7 +366,12 @@ impl Store {
     /// [`StoreError::Index`] if a file cannot be written: nothing has changed, try again later.
     pub fn seal_applied(&self) -> Result<usize, StoreError> {
         let _no_switch = self.hold_switch();
-        self.shared.live.seal_applied()
+        let sealed = self.shared.live.seal_applied()?;
+        // Until the filter has the new file, each event id costs a look-up.
+        if sealed > 0 {
+            self.extend_key_filter()?;
+        }
+        Ok(sealed)
     }
 
     // ---- reading ----

@@ -162,7 +162,7 @@ impl Parts<'_> {
     }
 
     /// Does the same, and rebuilds index files that turn out to be damaged.
-    fn look_up<T>(
+    pub(super) fn look_up<T>(
         &mut self,
         is_kept: bool,
         look: impl Fn(&EventIndex) -> Result<T, IndexError>,

@@ -1,4 +1,4 @@
-//! Background work on the index: summaries, copies of archived index files, and terms for the index files of release 0.2.0 and older.
+//! Background work on the index: summaries, copies of archived index files, the filter of retry keys, and new index files for those of earlier releases.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ impl Store {
     /// [`StoreError`] if a file cannot be read or written. The index is as usable as before: try again later.
     pub fn tend_index(&self) -> Result<bool, StoreError> {
         let _no_switch = self.hold_switch();
-        if self.shared.live.seal_applied()? > 0 {
+        if self.shared.live.seal_applied()? > 0 || self.extend_key_filter()? {
             return Ok(true);
         }
         Ok(self.shared.live.look_up(EventIndex::summarize)?
@@ -58,13 +58,13 @@ impl Store {
         let with_archive = upgrade.with_archive;
         let is_left_out = |entry| !with_archive && self.shared.live.log.is_archived(entry);
         let Some((entries, mut scan)) = upgrade.running.take() else {
-            while let Some(entries) = index.next_without_terms(upgrade.next) {
+            while let Some(entries) = index.next_outdated(upgrade.next) {
                 let first = entries.start;
                 upgrade.next = entries.end;
                 if is_left_out(first) {
                     continue;
                 }
-                if !self.shared.live.look_up(|index| index.has_terms(first))? {
+                if !self.shared.live.look_up(|index| index.is_current(first))? {
                     upgrade.next = first;
                     upgrade.running = Some(entries).zip(index.scan(first));
                 }

@@ -34,6 +34,7 @@ impl Entry {
             id,
             holders,
             source,
+            is_copy: part.is_some_and(|part| part.is_copy),
             ..Self::default()
         }
     }

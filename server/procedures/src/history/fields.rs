@@ -34,6 +34,7 @@ pub struct Fields<'a> {
     id: Option<&'a RawValue>,
     holders: Option<&'a RawValue>,
     source: Option<&'a RawValue>,
+    copy: Option<Box<Self>>,
 }
 
 /// Reads a value that is present, even if it is `null`.
@@ -57,11 +58,20 @@ impl<'a> Fields<'a> {
             id: value("id"),
             holders: value("holders"),
             source: value("source"),
+            copy: None,
         }
     }
 
     /// Returns the event, without its line.
     pub fn entry(self) -> Result<Entry, String> {
+        if let Some(copy) = self.copy {
+            if self.stream.is_some() || copy.source.is_none() {
+                return Err(
+                    "`copy` must be the only field of its line, and have a source".to_owned()
+                );
+            }
+            return Ok(Entry { is_copy: true, ..copy.entry()? });
+        }
         let source = self.source.map(|raw| serde_json::from_str::<Source>(raw.get())).transpose();
         let source = source.map_err(|error| format!("{} (in `source`)", cause(&error)))?;
         if source.is_some() && self.time.and(self.region).is_none() {
@@ -85,6 +95,7 @@ impl<'a> Fields<'a> {
             line: 0,
             id: id.map(|text| parse_id(&text).ok_or("id is not a UUID")).transpose()?,
             source,
+            is_copy: false,
         })
     }
 

@@ -116,6 +116,6 @@ fn parse_producer(text: &str) -> Option<ProducerTag> {
 }
 
 /// Reads a UUID, with or without its dashes.
-pub(super) fn parse_id(text: &str) -> Option<EventId> {
+pub fn parse_id(text: &str) -> Option<EventId> {
     from_hex(&text.replace('-', ""))?[..].try_into().ok().map(EventId)
 }

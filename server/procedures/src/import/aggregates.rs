@@ -336,7 +336,10 @@ impl<'a> Fold<'a> {
             let events: Vec<_> =
                 payloads.iter().map(|one| correction.clone().payload(one.to_json())).collect();
             if !events.is_empty() {
-                let append = client.append(stream, events).expect(Expect::Revision(revision));
+                let append = client
+                    .append(stream, events)
+                    .expect(Expect::Revision(revision))
+                    .regional_checks(true);
                 append.timeout(TIMEOUT).await.map_err(|error| failed(Box::new(error)))?;
                 revision += payloads.len() as u64;
             }

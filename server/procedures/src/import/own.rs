@@ -191,7 +191,7 @@ impl Own {
     /// Returns the conflict policy of a category, if its aggregates leave out events that lose by it.
     pub fn policy_for_losers(&self, category: &str) -> Option<&Policy> {
         self.definition(category).filter(|definition| definition.ignores_losers())?;
-        let policy = &self.policies.of(category)?.declaration.policy;
+        let policy = self.policies.policy(category);
         (*policy != Policy::KeepAll).then_some(policy)
     }
 
@@ -307,7 +307,7 @@ pub fn category_of(entry: &Entry) -> &str {
 async fn close(client: &Client, stream: &str) -> anyhow::Result<()> {
     let last = client.read_stream(stream).backwards().limit(1).collect().await?.pop();
     if last.is_none_or(|last| last.kind != retention::TOMBSTONED) {
-        client.tombstone(stream).expect(Expect::NoStream).await?;
+        client.tombstone(stream).expect(Expect::NoStream).regional_checks(true).await?;
     }
     Ok(())
 }

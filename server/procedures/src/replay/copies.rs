@@ -158,6 +158,7 @@ pub(super) async fn append(
     expectations
         .into_iter()
         .fold(append, |append, (stream, end)| append.expect_of(stream, end))
+        .regional_checks(true)
         .await
 }
 

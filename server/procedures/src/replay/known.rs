@@ -168,8 +168,12 @@ impl Stream {
     async fn read(&mut self, member: &Client, stream: &str, compacts: bool) -> Result<()> {
         let is_first = self.length == 0;
         let mut readable = 0;
-        let mut events =
-            member.read_stream(stream).with_sources().from(From::Revision(self.length)).events();
+        let mut events = member
+            .read_stream(stream)
+            .with_sources()
+            .with_copies()
+            .from(From::Revision(self.length))
+            .events();
         while let Some(event) = events.next().await.transpose()? {
             readable += 1;
             self.take(event, compacts);

@@ -26,7 +26,7 @@ pub fn causes(name: &str) -> Vec<Target> {
     vec![
         Target::Category(name.to_owned()),
         Target::Stream(Definition::stream_of(name)),
-        Target::Stream(Declaration::stream_of(name)),
+        Target::Category(Declaration::CATEGORY.to_owned()),
         Target::Stream(Scope::Category(name.to_owned()).records()),
         Target::Category(category(subject::STREAM_PREFIX).to_owned()),
         Target::Stream(members::STREAM.to_owned()),

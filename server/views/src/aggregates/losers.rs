@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 
 use anabranch_core::aggregate::Input;
-use anabranch_core::conflict::{Contest, Declaration, Policy, RESOLVED};
-use anabranch_core::declared::{Declarations, Declare};
+use anabranch_core::conflict::{Contest, Policy, RESOLVED};
 use anabranch_core::event::category;
 use anabranch_core::{Context, Dot};
 use anabranch_log::store::StoreError;
 
 use super::seen::each;
-use crate::read::{View, revisions};
+use crate::policy::declared_policy;
+use crate::read::View;
 
 /// Record of the concurrency among the events in a state.
 #[derive(Debug, Default)]
@@ -42,18 +42,7 @@ pub(super) fn policy(
     stream: &str,
     wanted: impl Fn(&Dot) -> bool,
 ) -> Result<Policy, StoreError> {
-    let declaring = Declaration::stream_of(category(stream));
-    let events = view.region(|region| revisions(region, &declaring));
-    let mut declared = Declarations::<Declaration>::default();
-    each(view.store(), &declaring, 0..events, |seen| {
-        let Input { dot, stamp, stream, kind, payload, .. } = seen.input();
-        if wanted(dot) {
-            // An event that declares nothing changes nothing.
-            let _ = declared.take(dot.clone(), stamp, stream, kind, payload);
-        }
-        true
-    })?;
-    Ok(declared.of(category(stream)).map(|one| one.declaration.policy.clone()).unwrap_or_default())
+    declared_policy(view, category(stream), wanted)
 }
 
 /// Returns the losers among the `wanted` ones of a stream's first `events` events.

@@ -8,6 +8,7 @@ use std::ops::Range;
 use anabranch_base::env::Awaited;
 use anabranch_core::aggregate::Definition;
 use anabranch_core::atlas::members;
+use anabranch_core::class::names_of;
 use anabranch_core::conflict::Declaration;
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
@@ -151,7 +152,7 @@ impl<V: View> Search<'_, V> {
         } else if let Some(subject) = stream.strip_prefix(subject::STREAM_PREFIX) {
             let streams = self.view.keys().map(|keys| keys.streams_of(subject, usize::MAX));
             streams.transpose()?.iter().flatten().for_each(|stream| self.add(stream));
-        } else if (self.definition.ignores_losers() && stream == Declaration::stream_of(name))
+        } else if (self.definition.ignores_losers() && names_of(name).any(|name| stream == Declaration::stream_of(&name)))
             // A vote can move the late events of a region in the global order.
             || (self.definition.has_ordered() && stream == members::STREAM)
         {

@@ -35,7 +35,7 @@ pub use page::Place;
 pub(crate) use rows::unswept;
 pub use standing::{Asked, Concurrency};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anabranch_base::env::blocking;
@@ -277,6 +277,32 @@ impl<V: View> Conflicts<V> {
         self.read(order, end, deadline, page).await
     }
 
+    /// Returns the categories among these whose policies pick winners.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a policy cannot be read.
+    pub async fn deciding(
+        &self,
+        mut among: BTreeSet<&str>,
+    ) -> Result<BTreeSet<String>, StoreError> {
+        self.view.region(|region| among.retain(|category| region.has_policy(category)));
+        if among.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let among = Vec::from_iter(among.into_iter().map(str::to_owned));
+        let view = Arc::clone(&self.view);
+        blocking(move || {
+            let mut deciding = BTreeSet::new();
+            for category in among {
+                if crate::policy::declared_policy(&*view, &category, |_| true)? != Policy::KeepAll {
+                    deciding.insert(category);
+                }
+            }
+            Ok(deciding)
+        })
+        .await
+    }
+
     /// Returns the events that each of `events` is concurrent with, as far as this node holds them.
     ///
     /// Shape: one item for each of `events`, in the same order; none for an event without a conflict.
@@ -411,10 +437,7 @@ impl Side {
     }
 
     fn policy(&self, stream: &str) -> Policy {
-        self.board.look(|found| {
-            let declared = found.policies.of(category(stream));
-            declared.map(|declared| declared.declaration.policy.clone()).unwrap_or_default()
-        })
+        self.board.look(|found| found.policies.policy(category(stream)).clone())
     }
 
     /// Returns a row with its outcome by the events in `walked`.

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anabranch_core::conflict::{Policy, Resolved, Run, Standing, first_of};
-use anabranch_core::{Dot, Origin, Stamp};
+use anabranch_core::conflict::{Contest, Policy, Resolved, Run, Standing, first_of};
+use anabranch_core::{Context, Dot, Origin, Stamp};
 use anabranch_log::derived::states::StateError;
 
 use super::rows::{self, Row};
 use super::{ConflictError, Side};
-use crate::read::View;
+use crate::aggregates::each;
+use crate::read::{View, revisions};
 
 /// Number of rows after which a read stops looking for further rivals of the events of one stream on one page.
 const ROWS_MAX: usize = if cfg!(test) { 20 } else { 10_000 };
@@ -37,7 +38,7 @@ pub struct Asked {
 /// The events on this node that an event is concurrent with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Concurrency {
-    /// The events, as at most one run for each origin, sorted by origin. At least one.
+    /// The events, as at most one run for each origin, sorted by origin.
     pub with: Vec<Run>,
     /// Standing of the event.
     pub standing: Standing,
@@ -45,6 +46,12 @@ pub struct Concurrency {
     pub resolved_by: Option<Dot>,
     /// True if there are so many conflicts that some later ones were not looked at.
     pub cut_short: bool,
+}
+
+impl Concurrency {
+    /// Outcome of an event that could lose, but has no rival.
+    pub const UNRIVALLED: Self =
+        Self { with: Vec::new(), standing: Standing::Kept, resolved_by: None, cut_short: false };
 }
 
 /// Returns the concurrency of each event; none for an event without a conflict.
@@ -65,19 +72,67 @@ pub(super) fn of_events(
         if found_of.iter().any(Option::is_some) {
             let walked = side.board.look(|found| found.walked.clone());
             side.ranked.with(view, (stream, &policy), &walked, |outcomes| {
-                let in_conflict = of.iter().zip(&mut found_of).filter_map(|(event, found)| {
-                    Some((Run::of(&event.dot, event.stamp), found.as_mut()?, outcomes?))
-                });
+                let in_conflict = of
+                    .iter()
+                    .zip(&mut found_of)
+                    .filter_map(|(event, found)| Some((event, found.as_mut()?, outcomes?)));
                 for (event, found, outcomes) in in_conflict {
-                    found.standing = outcomes.standing(&event, &found.with);
+                    // A reader may have any copy of the event, and they win and lose together.
+                    let twins = view.region(|region| {
+                        let twins = region.twins().of(&event.dot.origin, event.dot.seq);
+                        Vec::from_iter(twins.map(|twin| Run::of(&twin.dot, twin.stamp)))
+                    });
+                    let counts = |twin| outcomes.standing(twin, &[]) != Standing::Lost;
+                    found.standing = if twins.iter().any(counts) {
+                        Standing::Won
+                    } else {
+                        outcomes.standing(&Run::of(&event.dot, event.stamp), &found.with)
+                    };
                 }
             })?;
+            if policy == Policy::Resolver {
+                resolve_twins(view, stream, &walked, &of, &mut found_of)?;
+            }
         }
         for (at, found_of) in places.iter().zip(found_of) {
             found[*at] = found_of;
         }
     }
     Ok(found)
+}
+
+/// Corrects the outcomes by resolutions if a rival may be the copy of a retry, which no one has to resolve.
+fn resolve_twins(
+    view: &impl View,
+    stream: &str,
+    walked: &Context,
+    events: &[&Asked],
+    found: &mut [Option<Concurrency>],
+) -> Result<(), ConflictError> {
+    let mut rivals = found.iter().flatten().flat_map(|found| &found.with);
+    let (has_twins, end) = view.region(|region| {
+        let has_twins = |run: &Run| region.twins().has_any(&run.origin, run.first..run.last.next());
+        let is_twin =
+            |it: &&Asked| !region.twins().copies_of(&it.dot.origin, it.dot.seq).is_empty();
+        (rivals.any(has_twins) || events.iter().any(is_twin), revisions(region, stream))
+    });
+    if !has_twins {
+        return Ok(());
+    }
+    let mut contest = Contest::default();
+    each(view.store(), stream, 0..end, |seen| {
+        let event = seen.input();
+        if walked.covers_dot(event.dot) {
+            contest.take(&event);
+        }
+        true
+    })?;
+    let standings = contest.by_resolutions();
+    for (event, found) in events.iter().zip(found) {
+        let standing = standings.get(&event.dot);
+        *found = found.take().zip(standing).map(|(it, &standing)| Concurrency { standing, ..it });
+    }
+    Ok(())
 }
 
 /// Does the same for events of one stream. Under a policy that ranks, their standings only consider their own rivals.

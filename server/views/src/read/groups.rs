@@ -7,7 +7,7 @@ pub use search::{Scanned, Search};
 use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::groups::{Group, Settings};
-use anabranch_core::{Bundle, Context, Dot, EventRef, RegionName, Stamp};
+use anabranch_core::{Bundle, Context, Dot, EventRef, Region, RegionName, Stamp};
 use anabranch_log::store::{BundleRef, BundleSlice, PlacedEvent, Store, StoreError};
 
 use super::place::{Snapshot, cut_at, first_at_time};
@@ -159,7 +159,13 @@ impl Lag {
         for _ in 0..steps {
             let step = search.scan(view, group.skip(&read), |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-                if counts(&dot.origin.region) && !group.has_passed(&dot) {
+                let is_copy = |region: &Region| {
+                    let copies = region.twins().copies_of(&dot.origin, dot.seq);
+                    let mut counted = copies.iter().filter(|twin| counts(&twin.dot.origin.region));
+                    counted.next().is_some_and(|first| first.dot != dot)
+                        || group.has_passed_twin(region.twins(), &dot)
+                };
+                if counts(&dot.origin.region) && !group.has_passed(&dot) && !view.region(is_copy) {
                     lag.events += 1;
                     lag.withheld += u64::from(event.is_withheld());
                     lag.bytes += event.encoded.len() as u64;

@@ -70,6 +70,7 @@ impl<V: View> Walk<Span<V>> for Interleaved<V> {
             lane.has_ended = false;
             if lane.ready.is_empty() {
                 let mut own = Batch::new(batch.room(), bytes);
+                own.skips_copies = batch.skips_copies;
                 lane.has_ended = lane.walk.step(view, &mut own)? == Step::End;
                 lane.ready = own.events.into();
                 lane.cover(&mut self.covered);
@@ -86,7 +87,7 @@ impl<V: View> Walk<Span<V>> for Interleaved<V> {
             let lane = &mut self.lanes[nth];
             let Delivered { event, .. } = lane.ready.pop_front().expect("the lane has a front");
             let dot = event.dot();
-            if let Some(event) = batch.push(span.of(&dot.origin), event, None) {
+            if let Some(event) = batch.push(span.of(&dot.origin), event, None, None) {
                 lane.ready.push_front(Delivered { event, global_position: None });
                 break;
             }

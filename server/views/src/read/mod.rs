@@ -7,7 +7,7 @@
 //! that it began with. It delivers an event if the event matches and is not covered yet. This rule alone lets
 //! a cursor from any region continue here, whether the reader walks by position, by revision or in global
 //! order. The walk begins at or before the first event that is not covered ([`place`]), and passes over
-//! events that it meets a second time.
+//! events that it meets a second time. It also passes over a copy whose twin is covered ([`copies`]).
 //!
 //! A read of some streams, categories, types or tags skips other events by the index ([`sieve`], [`stretch`]), and sleeps
 //! while only those are written ([`listen`]).
@@ -18,6 +18,7 @@
 
 mod abroad;
 mod bells;
+mod copies;
 mod cuts;
 mod deleted;
 mod error;
@@ -59,6 +60,7 @@ pub use stream::revisions;
 
 pub use abroad::cut_abroad;
 pub(crate) use bells::Bells;
+pub use copies::{is_later_copy, is_left_to_twin};
 pub use cuts::{cut_within, position_covered};
 pub use deleted::{is_cut, is_deleted, is_deleted_in, unless_deleted};
 pub use error::ReadError;

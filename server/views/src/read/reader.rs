@@ -216,6 +216,14 @@ impl<V: View> Reader<V> {
         self.left = self.left.map(|left| left + events as u64);
     }
 
+    /// Checks that the events of the last frame are still those of the log.
+    ///
+    /// # Errors
+    /// [`ReadError::Replaced`], as for [`next`](Self::next).
+    pub fn check_life(&mut self) -> Result<(), ReadError> {
+        self.life.check(&self.span)
+    }
+
     /// Returns the next frame, or None at the end of a bounded read.
     ///
     /// Do not call it again after an error.
@@ -305,6 +313,7 @@ impl<V: View> Reader<V> {
         let events_max = frame.min(room.unwrap_or(usize::MAX)).max(1);
         let mut batch = Batch::new(events_max, self.tuning.batch_bytes);
         batch.payloads_required = self.spec.payloads_required;
+        batch.skips_copies = !self.spec.with_copies;
         let span = Arc::clone(&self.span);
         let mut listening = std::mem::take(&mut self.listening);
         let mut unchecked = std::mem::take(&mut self.unchecked);

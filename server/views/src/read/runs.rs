@@ -73,10 +73,13 @@ fn pass(
             let bundle = wanted.slice.bundle();
             let bytes = bundle.encoded().len();
             // A run would show the bytes of deleted events, and labels, which clients cannot decode.
-            batch.is_decoded =
-                batch.is_decoded || bundle.has_resident() || has_deleted(view, bundle);
+            batch.is_decoded = batch.is_decoded
+                || bundle.has_resident()
+                || has_deleted(view, bundle)
+                || (batch.skips_copies
+                    && view.region(|region| region.twins().has_any(&origin, start..end)));
             let taken = if bytes > RUN_BYTES_MAX || batch.is_decoded {
-                batch.push_events(view, &wanted.slice, wanted.position, order)
+                batch.push_events(view, &wanted.slice, wanted.position, order, covered)
             } else {
                 let taken = batch.room_for_run(bytes).min(wanted.slice.len());
                 let mut now = wanted.slice.clone();

@@ -94,6 +94,8 @@ pub struct Spec {
     pub runs: bool,
     /// True to fail at the first event whose payload is withheld.
     pub payloads_required: bool,
+    /// True to get every copy of an event that a retry has written in several regions.
+    pub with_copies: bool,
     /// Longest time between two frames. A heartbeat is sent if there is nothing else.
     pub heartbeat: Duration,
 }
@@ -113,6 +115,7 @@ impl Spec {
             session_wait: Duration::ZERO,
             runs: false,
             payloads_required: false,
+            with_copies: false,
             heartbeat: Duration::from_secs(1),
         }
     }

@@ -78,8 +78,10 @@ impl State {
     }
     fn apply(&self, index: u64, command: &Arc<Command>) {
         let mut region = self.region.write();
-        assert_eq!(region.apply(command), Outcome::Accepted);
+        let mut alike = Vec::new();
+        assert_eq!(region.apply_noting(command, &mut alike), Outcome::Accepted);
         self.store.applied(index, command);
+        crate::twins::pair(&mut region, &self.store, command, &alike).unwrap();
         drop(region);
         self.applied.send_replace(index);
     }
@@ -231,6 +233,9 @@ impl Site {
         }
     }
 
+    pub fn remember_at_most(&self, bytes: usize) {
+        self.state.region.write().remember_at_most(bytes);
+    }
     pub fn finalize(&self) {
         self.commit(Command::Finalize { format: anabranch_core::Format::NEWEST });
     }
@@ -245,12 +250,7 @@ impl Site {
         self.append_requests(ms, requests.collect());
     }
     pub fn append_requests(&self, ms: u64, requests: Vec<Request>) {
-        let submission = |request| Submission {
-            request,
-            expectations: Vec::new(),
-            condition: None,
-            first_sent: None,
-        };
+        let submission = |request| Submission::from(request);
         let submissions = requests.into_iter().map(submission).collect();
         self.ticketed(|sequencer, region| {
             sequencer.sequence(EPOCH_UNIX_MS + ms, region, submissions).unwrap().0

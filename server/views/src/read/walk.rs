@@ -7,6 +7,7 @@ use anabranch_core::refusal::Withheld;
 use anabranch_core::{Context, ReadOrder, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 
+use super::copies::is_left_to_twin;
 use super::deleted::{is_deleted, without_spent_payload};
 use super::filter::Selection;
 use super::view::View;
@@ -40,6 +41,8 @@ pub(super) struct Batch {
     pub(super) is_decoded: bool,
     /// True if the frame ends before an event whose payload is withheld.
     pub(super) payloads_required: bool,
+    /// True if the reader gets one copy of a retried event.
+    pub(super) skips_copies: bool,
     /// The event before which it has ended for that reason.
     pub(super) withheld: Option<Withheld>,
     /// Streams of the deleted events that were left out.
@@ -59,6 +62,7 @@ impl Batch {
             run_events: 0,
             is_decoded: false,
             payloads_required: false,
+            skips_copies: false,
             withheld: None,
             deleted_in: BTreeSet::new(),
             bytes: 0,
@@ -86,20 +90,25 @@ impl Batch {
     }
     /// Adds events of a bundle that cannot be sent as a run. The first one has `position` in `order`.
     ///
-    /// Returns the number of events that were added or are deleted.
+    /// Returns the number of events that were added or left out.
     pub(super) fn push_events(
         &mut self,
         view: &impl View,
         slice: &BundleSlice,
         position: u64,
         order: ReadOrder,
+        covered: &Context,
     ) -> usize {
         if !self.runs.is_empty() {
             return 0;
         }
         let place = |at| (order == ReadOrder::Global).then_some(at);
         let taken = slice.events().zip(position..);
-        taken.take_while(|(event, at)| self.push(view, event.clone(), place(*at)).is_none()).count()
+        taken
+            .take_while(|(event, at)| {
+                self.push(view, event.clone(), place(*at), Some(covered)).is_none()
+            })
+            .count()
     }
     /// Adds a run. There must be room for it.
     pub(super) fn push_run(&mut self, run: Run) {
@@ -107,18 +116,26 @@ impl Batch {
         self.run_events += run.slice.len();
         self.runs.push(run);
     }
-    /// Adds an event, unless it is deleted. Returns it if its required payload is withheld, or if the frame is full.
+    /// Adds an event, unless it is deleted or left to its twin. Returns it if its required payload is withheld, or if the frame is full.
     /// One event always fits.
     pub(super) fn push(
         &mut self,
         view: &impl View,
         event: PlacedEvent,
         global_position: Option<u64>,
+        covered: Option<&Context>,
     ) -> Option<PlacedEvent> {
         if is_deleted(view, &event) {
             if !self.deleted_in.contains(&*event.event.stream) {
                 self.deleted_in.insert(event.event.stream.to_string());
             }
+            return None;
+        }
+        let order = global_position.map_or(ReadOrder::Regional, |_| ReadOrder::Global);
+        let names = (&*event.event.stream, &*event.event.kind);
+        if self.skips_copies
+            && is_left_to_twin(view, (event.origin(), event.seq()), names, order, covered)
+        {
             return None;
         }
         let event = without_spent_payload(view, event);
@@ -202,7 +219,7 @@ impl Coverage {
         // Shares the command, so the origin is still there when the event has moved into the frame.
         let source = event.source.clone();
         if wanted && self.selection.matches(&event) {
-            let back = batch.push(view, event, global_position);
+            let back = batch.push(view, event, global_position, Some(&self.covered));
             if back.is_some() {
                 return back;
             }
@@ -220,5 +237,5 @@ pub(super) fn pass_back(
     global_position: Option<u64>,
     batch: &mut Batch,
 ) -> Option<PlacedEvent> {
-    if selection.matches(&event) { batch.push(view, event, global_position) } else { None }
+    if selection.matches(&event) { batch.push(view, event, global_position, None) } else { None }
 }

@@ -3,11 +3,11 @@
 //! Rules delete the oldest events, and under some policies an older event beats a newer one. There, an event that stays
 //! also keeps the concurrent events that may beat it. They are deleted together, once all are beyond the limit.
 
-use anabranch_core::conflict::{Declaration, Policy, RESOLVED, Resolution};
-use anabranch_core::declared::{Declarations, Declare};
+use anabranch_core::conflict::{Policy, RESOLVED, Resolution};
 use anabranch_core::{Context, Dot, Origin, Seq};
 use anabranch_log::store::{PlacedEvent, StoreError};
 
+use crate::policy::declared_policy;
 use crate::read::{View, revisions, revisions_in, visit};
 
 /// Protection for the winners in one category.
@@ -21,18 +21,7 @@ impl Winners {
     /// Returns `None` if no event of the category can beat a newer one.
     pub(super) fn of(view: &impl View, category: &str) -> Result<Option<Self>, StoreError> {
         let known_to_all = view.region(|region| region.known_to_all());
-        let stream = Declaration::stream_of(category);
-        let mut declarations = Declarations::<Declaration>::default();
-        let mut policy = Policy::default();
-        let end = view.region(|region| revisions(region, &stream));
-        visit(view.store(), &stream, 0..end, |one| {
-            let event = &one.event;
-            let taken =
-                declarations.take(one.dot(), one.stamp(), &stream, &event.kind, &event.payload);
-            if let Ok(Some(declaration)) = taken {
-                policy = declaration.policy.clone();
-            }
-        })?;
+        let policy = declared_policy(view, category, |_| true)?;
         let newest_counts = matches!(policy, Policy::KeepAll | Policy::LastWriterWins);
         Ok((!newest_counts).then_some(Self { policy, known_to_all }))
     }

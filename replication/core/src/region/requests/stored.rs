@@ -28,8 +28,11 @@ impl Requests {
         }
     }
 
-    /// Reads the requests.
-    pub(in crate::region) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+    /// Reads the requests of a log that ends at `position`.
+    pub(in crate::region) fn decode(
+        reader: &mut Reader,
+        position: u64,
+    ) -> Result<Self, DecodeError> {
         let mut requests = Self { duplicates: reader.u64("duplicates")?, ..Self::default() };
         for _ in 0..reader.count("producers", 21)? {
             let id = ProducerId(reader.array("producer id")?);
@@ -50,6 +53,12 @@ impl Requests {
                     producer.ok_or(unknown)?.remembered += 1;
                 }
                 requests.push(nth, record);
+            }
+            // A share forgets in the order of the log.
+            let Share { records, forgotten, .. } = &requests.shares[nth];
+            if *forgotten > Stamp::ZERO {
+                let end = records.front().map_or(position, |oldest| oldest.receipt.position);
+                requests.remembers_from = requests.remembers_from.max(end);
             }
         }
         Ok(requests)

@@ -228,7 +228,7 @@ fn the_memory_is_bounded_in_bytes_and_comes_back_from_a_checkpoint() {
     let mut bytes = Vec::new();
     memory.requests.encode(&mut bytes);
     let mut reader = crate::codec::Reader::new(bytes.into());
-    let mut back = Requests::decode(&mut reader).unwrap();
+    let mut back = Requests::decode(&mut reader, u64::MAX).unwrap();
     back.remember_at_most(20_000);
     assert!(back == memory.requests && reader.is_empty());
     // From here on, both forget the same requests.

@@ -39,12 +39,7 @@ impl Lone {
 
     fn verdict(&mut self, events: Vec<Event>) -> Verdict {
         let request = Request { producer: None, events };
-        self.ask(Submission {
-            request,
-            expectations: Vec::new(),
-            condition: None,
-            first_sent: None,
-        })
+        self.ask(Submission::from(request))
     }
 
     fn strict(&mut self, stream: &str, expected: Expected) -> Verdict {
@@ -54,6 +49,7 @@ impl Lone {
             expectations,
             condition: None,
             first_sent: None,
+            regional_checks: false,
         })
     }
 
@@ -308,6 +304,7 @@ fn streams_of_different_homes_are_not_appended_to_at_once() {
         expectations: vec![looks],
         condition: None,
         first_sent: None,
+        regional_checks: false,
     });
     assert_eq!(verdict, pair(("account-1", "eu"), ("account-2", "us")));
 }

@@ -301,7 +301,8 @@ impl Copy {
             );
         }
         let last = &steps[steps.len() - 1];
-        Ok(append.await?.revision_of(&last.event.stream) == Some(last.revision))
+        Ok(append.regional_checks(true).await?.revision_of(&last.event.stream)
+            == Some(last.revision))
     }
 }
 

@@ -61,6 +61,8 @@ impl Reign {
                 let _ = reply.send(Err(AppendError::Unsearched(submission)));
                 return;
             }
+            // The events that it overlaps may be on their way.
+            Verdict::Overlaps(submission) => AppendError::Overlaps(submission),
             Verdict::Refused(refusal) => refusal.into(),
             Verdict::Forgotten { until } => AppendError::Forgotten { until },
         };

@@ -1,5 +1,6 @@
 //! Terms and summaries, compared with a plain scan.
 
+mod keys;
 mod tags;
 
 use anabranch_core::event::category;
@@ -120,7 +121,7 @@ fn check_searches(index: &EventIndex, history: &History, seeds: Range<u64>) {
                 Wanted::Kind(name) => kind == name,
                 Wanted::Categories(accepts) => accepts(category(stream)),
                 Wanted::Kinds(accepts) => accepts(kind),
-                Wanted::Item(_) => unreachable!("not among the choices"),
+                Wanted::Item(_) | Wanted::Key(_) => unreachable!("not among the choices"),
             };
             all_of.iter().all(|any_of| any_of.is_empty() || any_of.iter().any(is))
         };

@@ -4,6 +4,8 @@ use anabranch_core::Event;
 use anabranch_core::aggregate::Definition;
 use serde_json::json;
 
+use anabranch_core::declared::Declare;
+
 use super::*;
 
 /// Returns two regions in which carts expire after a second. Both hold `cart-1` and `cart-2`.

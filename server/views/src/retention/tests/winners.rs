@@ -3,6 +3,9 @@
 use anabranch_core::Event;
 use anabranch_core::conflict::{Policy, RESOLVED, Resolution};
 
+use anabranch_core::conflict::Declaration;
+use anabranch_core::declared::Declare;
+
 use super::*;
 
 fn priority(region: &str) -> Policy {

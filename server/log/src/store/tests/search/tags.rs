@@ -101,7 +101,7 @@ fn tags_in_old_files_are_found_and_then_indexed_even_from_the_archive() {
     let store = with_old_files(&archive, &history);
     let index = &store.shared.live.index;
     tend(&store);
-    assert!(index.next_without_terms(0).is_some());
+    assert!(index.next_outdated(0).is_some());
     check_queries(index, &history, 0..10);
     tend(&store);
     assert_eq!(search(index, &[&[Wanted::Item(&item(&["own:7"]))]], 0..u64::MAX, Forward, 9), [7]);

@@ -1,5 +1,6 @@
 package anabranch.client;
 
+import anabranch.v1.ConflictStanding;
 import anabranch.v1.Direction;
 import anabranch.v1.EventsGrpc;
 import anabranch.v1.Order;
@@ -9,6 +10,7 @@ import com.google.protobuf.ByteString;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 
 /** A read or a subscription. Its request always has the place after the delivered events, for the next attempt. */
@@ -21,6 +23,7 @@ final class Reader {
     private final Attempts attempts;
     private final Frames<ReadRequest, ReadResponse> frames;
     private ByteString cursor;
+    private Set<Dot> losers;
     private boolean hasEnded;
     private Health health = Health.unknown("");
     private long askAt = System.nanoTime();
@@ -49,10 +52,16 @@ final class Reader {
     }
 
     static CompletableFuture<History> load(Calls calls, Task task, Read read) {
-        ReadRequest.Builder request = read.request.toBuilder();
+        return load(calls, task, read, null);
+    }
+
+    /** If there is a set of {@code losers}, it gets the events that have lost a conflict. */
+    static CompletableFuture<History> load(Calls calls, Task task, Read read, Set<Dot> losers) {
+        ReadRequest.Builder request = read.request.toBuilder().setWithOutcomes(losers != null);
         boolean isFromEnd = request.hasEnd() || request.getFromCase() == ReadRequest.FromCase.FROM_NOT_SET;
         request.setWithCursor(isBackwards(request) && isFromEnd && request.getOrder() != Order.ORDER_GLOBAL);
         var reader = new Reader(calls, task, read, request);
+        reader.losers = losers;
         List<Event> events = new ArrayList<>();
         return Task.repeat(() -> reader.next().thenApply(batch -> {
             batch.ifPresent(each -> events.addAll(each.events()));
@@ -86,6 +95,11 @@ final class Reader {
 
     private Batch advance(ReadResponse frame) {
         List<Event> events = frame.getBatch().getEventsList().stream().map(Event::of).toList();
+        if (losers != null) {
+            frame.getBatch().getEventsList().stream()
+                    .filter(each -> each.getConcurrency().getStanding() == ConflictStanding.CONFLICT_STANDING_LOST)
+                    .forEach(each -> losers.add(Dot.of(each.getDot())));
+        }
         if (!frame.getCursor().isEmpty()) {
             cursor = frame.getCursor();
             if (!isBackwards(request)) {

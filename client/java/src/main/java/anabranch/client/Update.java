@@ -3,8 +3,10 @@ package anabranch.client;
 import anabranch.v1.DeletedIdsRequest;
 import anabranch.v1.RetentionGrpc;
 import com.google.protobuf.ByteString;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 
@@ -37,14 +39,16 @@ final class Update {
     CompletableFuture<List<Event>> read(Task task) {
         readAt = System.nanoTime();
         boolean beganAway = calls.regions().isAway();
-        return Reader.load(calls, task, read).thenCompose(history -> {
-            List<Event> events = history.events();
+        Set<Dot> losers = new HashSet<>();
+        return Reader.load(calls, task, read, losers).thenCompose(history -> {
+            List<Event> all = history.events();
+            List<Event> events = all.stream().filter(each -> !losers.contains(each.dot())).toList();
             if (read.request.hasQuery()) {
                 unchanged = options.condition(new EventQuery(read.request.getQuery()), history.cursor());
                 return CompletableFuture.completedFuture(events);
             }
             long before = seen;
-            seen = events.isEmpty() ? 0 : events.get(events.size() - 1).revision() + 1;
+            seen = all.isEmpty() ? 0 : all.get(all.size() - 1).revision() + 1;
             // Reads hide the stream's last revisions if they are deleted. Revisions differ between regions.
             boolean mayHide = seen == before && (options.expectsElsewhere || !beganAway && !calls.regions().isAway());
             return (mayHide ? countWithDeleted(task) : CompletableFuture.completedFuture(seen)).thenApply(count -> {

@@ -1,0 +1,42 @@
+//! Asks the operator before a step after which expected revisions and conditions need a home or a conflict policy.
+
+use anabranch_core::atlas::members::Status as Part;
+use anabranch_core::{Region, RegionName};
+use anabranch_engine::regions::Goal;
+use tonic::Status;
+
+/// Refuses to finalize the format that brings the refusal, if it may meet an application.
+pub(super) fn before_finalizing(state: &Region) -> Result<(), Status> {
+    let begins = !state.has_safe_defaults() && state.appending().count() > 1;
+    ask(state, begins, "After the upgrade")
+}
+
+/// Refuses to let a second region append, if the refusal may then meet an application.
+pub(super) fn before_change(
+    state: &Region,
+    region: &RegionName,
+    goal: &Goal,
+) -> Result<(), Status> {
+    let members = state.membership();
+    let adds_writer = match goal {
+        // A region that comes back has appended beside the others before.
+        Goal::Join(_) => members.status(region).is_none(),
+        Goal::Promote => members.status(region) == Some(Part::Member) && members.is_standby(region),
+        _ => false,
+    };
+    let begins = adds_writer && state.has_safe_defaults() && state.appending().count() == 1;
+    ask(state, begins, &format!("Once {region} appends too"))
+}
+
+fn ask(state: &Region, begins: bool, when: &str) -> Result<(), Status> {
+    let Some(home) = state.appending().next().filter(|_| begins && !state.protects_all_checks())
+    else {
+        return Ok(());
+    };
+    Err(Status::failed_precondition(format!(
+        "nothing has changed. {when}, an expected revision or a condition is refused unless its category has a home or a \
+         conflict policy. Choose first: `anabranch homes declare '*' {home}` checks in one region for all, and `anabranch \
+         conflicts policy '*' keep-all` accepts conflicts. If each category that needs one has its own, pass --strict-checks \
+         (docs/model/homes.md)"
+    )))
+}
