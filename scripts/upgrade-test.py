@@ -161,7 +161,11 @@ class Drill(Regions):
         self.refuses(first, "upgrade finalize", "node 3 of eu has not reported")
         shutil.copytree("eu-3", "before")
         self.roll([("eu", 3)], self.new)
+        self.succeeds([first], "append seat-1 Sold --expect none")
+        self.refuses(first, "upgrade finalize", "conflicts policy '*' keep-all")
+        self.succeeds([first], "conflicts policy * keep-all")
         self.succeeds([first], "upgrade finalize", "finalized at format")
+        self.succeeds([first], "append seat-2 Sold --expect none")
         self.succeeds([NODES[-1]], "append late-1 Written")
         print(self.ask([first], "upgrade status").stdout)
 

@@ -87,6 +87,11 @@ class Regions:
         for region in regions:
             eventually(f"{region} serves", lambda: self.anabranch(region, "health").returncode == 0)
 
+    def accept_conflicts(self) -> None:
+        """Lets each running region check expected revisions and conditions by itself."""
+        for region in {region for region, _ in self.running}:
+            self.must(region, "conflicts", "policy", "*", "keep-all")
+
     def listens_at(self, region: str, node: int) -> list[str]:
         """Returns the four addresses of a node."""
         return [f"127.0.0.1:{self.ports[region][node - 1] + nth}" for nth in range(4)]

@@ -106,6 +106,7 @@ def check_conditions(program: str, scripts: list[str], port: int) -> None:
     """Runs scripts against regions of their own, which have no access control."""
     with Regions("pair", port, sizes={"eu": 1, "us": 1}) as cluster:
         cluster.start(*cluster.ports)
+        cluster.accept_conflicts()
         # A home can be declared only when the regions have found each other.
         cluster.must("eu", "append", "settle-1", "Settled", "--regions=2", f"--within={min(SOON, 60)}")
         eu, us = cluster.ports["eu"][0], cluster.ports["us"][0]
@@ -123,6 +124,7 @@ def main(language, port):
         check_conditions("node", ["dcb.mjs"], int(port))
     with Cluster(int(port)) as cluster:
         cluster.start("eu", "us")
+        cluster.accept_conflicts()
         if language == "python":
             check_readme(cluster, sys.executable, "readme.py")
             check_groups(cluster, sys.executable, "groups.py")

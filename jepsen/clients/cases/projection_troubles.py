@@ -198,6 +198,29 @@ def forgetting(bench: Bench, model: Model, subject: str) -> str:
     return f"UPDATE anabranch_cursors SET cursor = '{base64.b64encode(cursor).decode()}' WHERE name = '{model.name}:forgotten'"
 
 
+def conflicts(bench: Bench, kind: str) -> Iterator[tuple[str, str]]:
+    """Yields a fault and its region. All benches take each step together."""
+    bench.must("conflicts", "policy", bench.category, "first-writer-wins")
+    tables = bench.tables(kind)
+    winners, everyone = bench.model(tables, "winners").started(), bench.model(tables, "all", count_losers=True).started()
+    bench.append("offered", regions=2)
+    winners.has("offered")
+    yield "kill", "us"
+    bench.append("ada")
+    everyone.has("offered", "ada")
+    winners.shows("waits for us")
+    assert winners.do("status")["lag"] > 0 and tables.notes(winners.name) == ["offered"]
+    yield "kill", "eu"
+    yield "start", "us"
+    bench.client = bench.admin("us")
+    bench.append("bob")
+    yield "start", "eu"
+    bench.append("paid", type="Paid")
+    everyone.has("offered", "ada", "bob", "paid")
+    winners.has("offered", "ada", "paid")
+    winners.is_well()
+
+
 def lost_events(bench: Bench, kind: str) -> Iterator[tuple[str, str]]:
     """Yields a fault and its region. All benches take each step together."""
     tables, ada = bench.tables(kind), f"{bench.category}.ada"
@@ -295,9 +318,11 @@ def check_troubles(store: Any, database: Any, project: Path) -> None:
             for each in futures:
                 each.result()
             print("ok ", check.__name__.replace("_", " "), flush=True)
-        with ExitStack() as stack:
-            stories = [lost_events(stack.enter_context(bench_of(language)), kind) for language in LANGUAGES for kind in KINDS]
-            while step := list(threads.map(lambda story: next(story, None), stories))[0]:
-                fault, region = step
-                {"kill": store.kill, "start": store.start, "seal": seal}[fault](region)
+        for plot, kinds in [(conflicts, ["sqlite"]), (lost_events, KINDS)]:
+            with ExitStack() as stack:
+                stories = [plot(stack.enter_context(bench_of(language)), kind) for language in LANGUAGES for kind in kinds]
+                while step := list(threads.map(lambda story: next(story, None), stories))[0]:
+                    fault, region = step
+                    {"kill": store.kill, "start": store.start, "seal": seal}[fault](region)
+    print("ok  a projection waits for the outcome of a conflict, and leaves the loser out")
     print("ok  missing events are shown, undone, and count once if they return; lost events are undone")

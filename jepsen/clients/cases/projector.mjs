@@ -61,7 +61,7 @@ function model({ name, category, types, replaces, ...options }) {
   const giveUpAfterMs = options.give_up_after && options.give_up_after * 1000;
   const projection = options.aggregates
     ? new AggregateProjection(client, name, { ...common, apply: applyAggregate })
-    : new Projection(client, name, { ...common, apply, types, onError: options.on_error, giveUpAfterMs });
+    : new Projection(client, name, { ...common, apply, types, onError: options.on_error, giveUpAfterMs, countLosers: options.count_losers });
   let stop, running;
   return {
     new() {},

@@ -36,7 +36,7 @@ class Model:
 
     def __init__(self, name: str, **options: Any) -> None:
         self.name, self.options, self.has_met_lock = name, options, False
-        chosen = {key: options[key] for key in ("category", "types", "on_error", "give_up_after", "replaces") if key in options}
+        chosen = {key: options[key] for key in ("category", "types", "on_error", "give_up_after", "replaces", "count_losers") if key in options}
         chosen |= {role: getattr(self, role) for role in options.get("with", [])}
         kind, apply = (AggregateProjection, self.apply_aggregate) if options.get("aggregates") else (Projection, self.apply)
         self.projection = kind(client, name, connect=connector(options), reset=self.reset, apply=apply, **chosen)

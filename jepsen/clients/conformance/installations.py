@@ -23,6 +23,7 @@ class Installation:
     def __init__(self, regions: Regions) -> None:
         self.regions = regions
         self.removed: set[str] = set()
+        self.has_started = False
         self.steps: dict[str, Callable[..., object]] = {
             "start": regions.start, "kill": regions.kill, "operator": self.operator,
         }
@@ -32,6 +33,9 @@ class Installation:
         regions = self.regions
         down = [each for each in regions.ports if any((each, n) not in regions.running for n in regions.nodes(each))]
         regions.start(*(each for each in down if each not in self.removed))
+        if not self.has_started:
+            regions.accept_conflicts()
+        self.has_started = True
 
     def connection(self, **options: Any) -> Connection:
         """Turns the options of a `connect` step in a table into addresses and paths."""

@@ -66,6 +66,7 @@ class Drill:
     def open(self) -> None:
         world = self.world
         world.start(*REGIONS)
+        world.accept_conflicts()
         world.add_users()
         for kind in self.kinds:
             if kind == "kafka":

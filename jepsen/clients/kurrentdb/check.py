@@ -209,6 +209,7 @@ def write_ledger(clients):
 def main(rust_suite=None):
     with Cluster() as cluster, ExitStack() as stack:
         cluster.start(*cluster.ports)
+        cluster.accept_conflicts()
         cluster.add_user()
         logins = ["node", "--no-deprecation", "logins.mjs", cluster.address("eu"), str(cluster.leader("eu"))]
         step(run, *logins, name="log-ins and discovery")

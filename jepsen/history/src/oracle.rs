@@ -78,7 +78,7 @@ impl<'a> Oracle<'a> {
                 || SystemStream::of(&one.event.stream) == Some(SystemStream::Prepared)
         });
         oracle.without_content = without_content.map(|one| &one.dot).collect();
-        let appends = reports.sessions.appends.iter();
+        let appends = reports.sessions.appends.iter().filter(|_| reports.moves_events);
         let resent = appends.filter(|sent| sent.tries > 1 && sent.expected == Expected::Any);
         oracle.resent = resent.flat_map(|sent| &sent.ids).copied().collect();
         oracle
@@ -104,7 +104,7 @@ impl<'a> Oracle<'a> {
         self.survived.as_ref().is_none_or(|survived| !survived.covers(events))
     }
 
-    /// Returns true if only its id tells a retry of the event from a new one. That works within the deduplication window.
+    /// Returns true if only its id tells a retry of the event from a new one. That works while the event is on the disk.
     pub fn is_resent_without_age(&self, id: EventId) -> bool {
         self.resent.contains(&id)
     }

@@ -8,6 +8,7 @@ use anabranch_core::{Context, Dot};
 use crate::checks::access::Met;
 use crate::checks::backups::Inspection;
 use crate::checks::conditions::Decisions;
+use crate::checks::defaults::Payments;
 use crate::checks::deletion::Stored;
 use crate::checks::feeds::Followed;
 use crate::checks::kafka::Told;
@@ -59,6 +60,10 @@ pub struct Reports {
     pub hooks: Hooks,
     /// Experiences of the bare stubs.
     pub tills: Tills,
+    /// Experiences of the clients that set no option.
+    pub payments: Payments,
+    /// True if events leave the disks of the nodes, by a purge or to an archive.
+    pub moves_events: bool,
     /// Reads of single nodes, and from old cursors.
     pub readings: Readings,
 }

@@ -60,12 +60,14 @@ pub enum Feature {
     Webhooks,
     /// Bare stubs append and read through a load balancer, with gRPC's retry policy.
     Stubs,
+    /// Clients that set no option retry in other regions, repeat an outbox, race for seats, and read.
+    Defaults,
 }
 
 use Feature::*;
 
 /// Each feature with its name, and the chance that a seed draws it.
-const ALL: [(Feature, &str, f64); 24] = [
+const ALL: [(Feature, &str, f64); 25] = [
     (Access, "access", 0.4),
     (Encryption, "encryption", 0.25),
     (Deletion, "deletion", 0.35),
@@ -90,6 +92,7 @@ const ALL: [(Feature, &str, f64); 24] = [
     (Feeds, "feeds", 0.3),
     (Webhooks, "webhooks", 0.25),
     (Stubs, "stubs", 0.25),
+    (Defaults, "defaults", 0.5),
 ];
 
 /// Features that switch another one on.

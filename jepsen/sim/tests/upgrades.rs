@@ -61,7 +61,7 @@ impl Call {
                 EventsClient::new(channel).append(request).await.map(drop)
             }
             Self::Finalize => ClusterClient::new(channel)
-                .upgrade(UpgradeRequest { finalize: true })
+                .upgrade(UpgradeRequest { finalize: true, strict_checks: true })
                 .await
                 .map(drop),
         }

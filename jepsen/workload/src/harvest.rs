@@ -386,7 +386,7 @@ async fn own(client: &Client) -> anyhow::Result<Option<Origin>> {
 }
 
 fn whole(client: &Client, order: Order) -> Read {
-    client.read_all().order(order)
+    client.read_all().with_copies().order(order)
 }
 
 async fn events(read: Read) -> anyhow::Result<Vec<Seen>> {
@@ -445,7 +445,7 @@ async fn select_in(
             Part::Category(name) => client.read_category(name).filter(filter),
             Part::Prefix(start) => client.read_all().filter(filter.stream_prefixes([start])),
         };
-        let mut read = if backwards { read.backwards() } else { read }.order(order);
+        let mut read = if backwards { read.backwards() } else { read }.with_copies().order(order);
         if let Some((from, limit)) = page {
             read = read.from(From::Position(from)).limit(limit as u64);
         }

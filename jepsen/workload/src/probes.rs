@@ -34,14 +34,15 @@ pub async fn read_nodes(
     readings
 }
 
-/// Returns a read of one part of the events.
+/// Returns a read of one part of the log.
 pub fn read_part(client: &Client, part: &Part) -> Read {
-    match part {
+    let read = match part {
         Part::All => client.read_all(),
         Part::Stream(name) => client.read_stream(name),
         Part::Category(name) => client.read_category(name),
         Part::Prefix(start) => client.read_all().filter(Filter::new().stream_prefixes([start])),
-    }
+    };
+    read.with_copies()
 }
 
 async fn read_node(
@@ -49,8 +50,9 @@ async fn read_node(
     cursors: &[Cursor],
     random: &mut SmallRng,
 ) -> anyhow::Result<Shown> {
-    let regional = client.read_all().collect().await.context("read the regional order")?;
-    let global = client.read_all().order(Order::Global).with_conflicts();
+    let regional =
+        client.read_all().with_copies().collect().await.context("read the regional order")?;
+    let global = client.read_all().with_copies().order(Order::Global).with_conflicts();
     let global = global.collect().await.context("read the global order")?;
     let mut shown = Shown { regional, global, ..Shown::default() };
     for _ in 0..PROBES {

@@ -131,7 +131,13 @@ impl Maker {
         let Some((sent, _)) = &self.last else { return };
         self.clients.carry(self.here, there);
         let stream = sent.events[0].stream.clone();
-        let read = self.clients.client(there).read_stream(stream.clone()).backwards().limit(1);
+        let read = self
+            .clients
+            .client(there)
+            .read_stream(stream.clone())
+            .with_copies()
+            .backwards()
+            .limit(1);
         let what = || format!("a read of {stream} in another region");
         let home = &self.scribe.home;
         let number = self.scribe.number;

@@ -24,7 +24,7 @@ async fn with_session(scribe: &Scribe, stream: &str, whole: bool) -> Option<Vec<
     let home = &scribe.home;
     let called = scribe.home.ledger.now();
     let what = || format!("a read of {stream} in {}", scribe.region);
-    let read = scribe.client.read_stream(stream);
+    let read = scribe.client.read_stream(stream).with_copies();
     let read = if whole { read } else { read.backwards().limit(1) };
     let events = collect(home, scribe.number, what, read).await;
     home.ledger.session_read(events.as_ref().map(|events| SessionRead {
@@ -76,7 +76,12 @@ impl Walk {
     /// events. A `limit` of 0 means no limit.
     pub(crate) async fn go_on(&mut self, home: &Home, client: &Client, region: &str, limit: u64) {
         let from = From::saved(&self.cursor).expect("a cursor that was kept is one");
-        let read = client.read_category(self.category).order(self.order).from(from).limit(limit);
+        let read = client
+            .read_category(self.category)
+            .with_copies()
+            .order(self.order)
+            .from(from)
+            .limit(limit);
         let mut events = read.timeout(home.plan.deadline).events();
         let called = home.ledger.now();
         let mut shown = Vec::new();

@@ -273,7 +273,7 @@ impl Scribe {
         let mut next =
             || events.next().map(|(asked, mark)| (asked.stream.clone(), new_event(asked, mark)));
         let (stream, event) = next().expect("an append has an event");
-        let mut append = begin(stream, event).timeout(self.deadline);
+        let mut append = begin(stream, event).timeout(self.deadline).regional_checks(true);
         while let Some((stream, event)) = next() {
             append = append.and(stream, event);
         }

@@ -142,7 +142,7 @@ impl Shopper {
         let Ok(event) = client.aggregate(stream).operate([increment]).event().await else { return };
         let event = event.id(EventId(self.rng.random())).tag(&tag);
         let unless = Condition::new(EventQuery::new(&[], &[&tag]));
-        drop(client.append(stream, event).condition(unless).await);
+        drop(client.append(stream, event).condition(unless).regional_checks(true).await);
     }
 }
 

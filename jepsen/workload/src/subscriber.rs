@@ -164,7 +164,7 @@ impl Subscriber {
             Some(name) if name.contains('-') => client.read_stream(name),
             Some(name) => client.read_category(name),
         };
-        let read = read.order(self.following.order);
+        let read = read.with_copies().order(self.following.order);
         let left = deadline.saturating_duration_since(Instant::now());
         let events = timeout(left, read.collect()).await.ok()?.ok()?;
         let may_purge = self.home.plan.mix.churners > 0;
@@ -205,7 +205,12 @@ impl Subscriber {
                 _ => client.subscribe_category(name),
             },
         };
-        Ok(subscribe.order(self.following.order).from(from).heartbeat(HEARTBEAT).start())
+        Ok(subscribe
+            .with_copies()
+            .order(self.following.order)
+            .from(from)
+            .heartbeat(HEARTBEAT)
+            .start())
     }
 
     async fn follow(&mut self, subscription: &mut Subscription) -> Left {

@@ -37,7 +37,8 @@ impl Stage<'_> {
         match change.procedure {
             Procedure::Join => {
                 let gossip: Vec<_> = links.junctions().map(|at| at.to_string()).collect();
-                self.command(change, "join", &["--gossip", &gossip.join(",")]).await
+                self.command(change, "join", &["--strict-checks", "--gossip", &gossip.join(",")])
+                    .await
             }
             Procedure::Park(time) => {
                 links.set_isolated(region, true);
@@ -50,7 +51,7 @@ impl Stage<'_> {
             Procedure::SwitchOver(time) => {
                 self.command(change, "switch-over", &[]).await?;
                 sleep(time).await;
-                self.command(change, "promote", &[]).await
+                self.command(change, "promote", &["--strict-checks"]).await
             }
             Procedure::Leave => {
                 self.command(change, "leave", &[]).await?;

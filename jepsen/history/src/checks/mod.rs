@@ -15,6 +15,7 @@ pub mod conditions;
 pub mod conflicts;
 pub mod converge;
 pub mod cursor;
+pub mod defaults;
 pub mod deletion;
 pub mod durable;
 pub mod exactly_once;
@@ -115,6 +116,7 @@ pub fn with_reports(evidence: &Evidence, reports: &Reports) -> Vec<Verdict> {
         timers::check(&evidence.expectations, reports.log(), &reports.alarms),
         feeds::check(&evidence.expectations, reports.log(), &reports.followed),
         stubs::check(&evidence.expectations, reports.log(), &reports.tills),
+        defaults::check(&evidence.expectations, reports.log(), &reports.payments),
         webhooks::check(&reports.hooks),
         backups::check(&reports.backups),
     ];

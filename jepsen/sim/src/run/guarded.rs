@@ -230,7 +230,7 @@ fn rules(streams: &str, removed: bool) -> [Change; 2] {
 async fn listen(client: Client, region: String, shared: Shared) {
     let mut from = From::Start;
     loop {
-        let mut subscription = client.subscribe_all().from(from.clone()).start();
+        let mut subscription = client.subscribe_all().with_copies().from(from.clone()).start();
         while let Some(Ok(event)) = subscription.next_event().await {
             shared.lock().reports.met.shown.push((region.clone(), event.stream, event.kind));
         }

@@ -2,6 +2,7 @@
 
 mod backups;
 mod conditions;
+mod defaults;
 mod drill;
 mod feeds;
 mod fork;

@@ -160,7 +160,7 @@ impl Actor {
         let label = format!("{}-{}-{}", self.role, self.home, self.appends);
         self.lived().writes.insert(label.clone(), Outcome::Unknown);
         let append = self.client.append(stream, event("Added").payload(label.clone()));
-        let result = append.expect(expected).await;
+        let result = append.expect(expected).regional_checks(true).await;
         let outcome = match &result {
             Ok(appended) => Outcome::Acknowledged {
                 dot: appended.first.clone(),
@@ -264,7 +264,7 @@ impl Actor {
         loop {
             // A read of all events takes another way through the node than a read of a category.
             let subscribe = if order == Order::Global || self.home.is_multiple_of(2) {
-                self.client.subscribe_all()
+                self.client.subscribe_all().with_copies()
             } else {
                 self.client.subscribe_category(CARTS)
             };
@@ -294,7 +294,7 @@ impl Actor {
                 (self.home, 1_000)
             };
             let read = if order == Order::Global {
-                clients[region].read_all()
+                clients[region].read_all().with_copies()
             } else {
                 clients[region].read_category(CARTS)
             };
@@ -321,13 +321,13 @@ impl Actor {
 
     async fn end(&mut self) -> Result<End, ReadError> {
         let client = &self.client;
-        let global = || client.read_all().order(Order::Global);
+        let global = || client.read_all().with_copies().order(Order::Global);
         let mut end = End { held: client.status().await?.position, ..End::default() };
         for event in global().with_sources().collect().await? {
             end.order.push(seen(&event));
             end.places.extend(event.source.map(|source| source.place));
         }
-        let all = client.read_all().collect().await?;
+        let all = client.read_all().with_copies().collect().await?;
         for shard in 0..self.shards {
             end.rules
                 .push(rules::in_force(all.iter().filter(|one| one.dot.origin.shard.0 == shard)));

@@ -10,6 +10,7 @@ use anabranch_history::{Case, Reports};
 
 use super::{Findings, Run, backups, observe, workloads};
 use crate::cluster::{NodeAt, region_name};
+use crate::feature::Feature;
 use crate::nemesis::{Kind, What};
 use crate::panics;
 use crate::world::EPOCH_MS;
@@ -58,6 +59,7 @@ impl Run {
             reports.final_in_shards = observe::final_in_shards(&self.cluster);
         }
         reports.reference = reference;
+        reports.moves_events = self.features.has_any(&[Feature::Purging, Feature::Archive]);
         reports.unrecorded =
             workloads::of(&self.features).flat_map(|it| it.streams).copied().collect();
         reports.access = observe::access(&self.cluster);
@@ -72,8 +74,10 @@ impl Run {
         let Reports { met, told, sessions, backups, lived, decisions, custody, sightings, .. } =
             &reports;
         let all = (met, told, sessions, backups, lived, decisions, custody, sightings);
-        let all =
-            format!("{all:?} {:?} {:?} {:?}", reports.alarms, reports.followed, reports.hooks);
+        let all = format!(
+            "{all:?} {:?}",
+            (&reports.alarms, &reports.followed, &reports.hooks, &reports.payments)
+        );
         let hash = blake3::hash(all.as_bytes()).to_hex();
         self.cluster.journal().note(format!("reports of the workloads: {hash:.16}"));
         reports

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anabranch_core::timer;
 use anabranch_history::Reports;
+use anabranch_history::checks::defaults::{BILLED, PAID, SEATS};
 use anabranch_history::checks::{self, residency::PREPARES};
 use anabranch_workload::{Mix, Plan as Work, Reach};
 use futures_util::future::LocalBoxFuture;
@@ -11,8 +12,8 @@ use tokio::sync::watch;
 
 use super::hosts::{Shared, Stage};
 use super::{
-    backups, conditions, feeds, guarded, kafka, kurrentdb, purging, residency, sharded, stubs,
-    timers, webhooks,
+    backups, conditions, defaults, feeds, guarded, kafka, kurrentdb, purging, residency, sharded,
+    stubs, timers, webhooks,
 };
 use crate::cluster::Cluster;
 use crate::feature::{Feature, Features};
@@ -69,7 +70,7 @@ impl Workload {
     }
 }
 
-static ALL: [Workload; 17] = [
+static ALL: [Workload; 18] = [
     Workload {
         clients: Some(guarded::clients),
         has_rested: |reports, _| reports.met.busy.is_empty(),
@@ -143,6 +144,11 @@ static ALL: [Workload; 17] = [
         clients: Some(stubs::clients),
         has_rested: |reports, _| reports.tills.busy.is_empty(),
         ..Workload::of(Feature::Stubs, &[checks::stubs::TILLS])
+    },
+    Workload {
+        clients: Some(defaults::clients),
+        has_rested: |reports, _| reports.payments.busy.is_empty(),
+        ..Workload::of(Feature::Defaults, &[PAID, BILLED, SEATS])
     },
     Workload { clients: Some(backups::clients), ..Workload::of(Feature::Backups, &[]) },
     Workload {

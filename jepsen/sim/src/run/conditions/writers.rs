@@ -205,7 +205,7 @@ fn request(client: &Client, number: usize, Attempt { events, condition, .. }: &A
     let mut append =
         (1..events.len()).fold(first, |append, nth| append.and(&events[nth].stream, new(nth)));
     if let Some(condition) = condition {
-        append = append.condition(condition.clone().into());
+        append = append.condition(condition.clone().into()).regional_checks(true);
     }
     // Most appends give up early, so that a cut does not stop the races.
     if number.is_multiple_of(4) { append } else { append.timeout(3 * PAUSE) }

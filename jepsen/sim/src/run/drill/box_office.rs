@@ -134,6 +134,7 @@ impl BoxOffice {
             client
                 .append(seat.stream(), event(TICKET))
                 .expect(Expect::Revision(1))
+                .regional_checks(true)
                 .timeout(PATIENCE)
                 .await?;
         }

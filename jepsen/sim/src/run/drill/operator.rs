@@ -258,7 +258,7 @@ impl Operator {
         &self,
         client: &Client,
     ) -> Result<Vec<(Event, Option<anabranch_client::AppendPart>)>, ReadError> {
-        let mut events = client.read_all().with_sources().events();
+        let mut events = client.read_all().with_sources().with_copies().events();
         let mut all = Vec::new();
         while let Some(event) = events.next().await.transpose()? {
             all.push((event, events.append_part()));

@@ -123,7 +123,7 @@ impl Reader {
 
     async fn subscribe(&mut self) -> Result<(), ReadError> {
         let from = From::Cursor(self.cursor.clone());
-        let mut subscription = self.clients[0].subscribe_all().from(from).start();
+        let mut subscription = self.clients[0].subscribe_all().with_copies().from(from).start();
         let until = Instant::now() + STAY;
         while let Ok(Some(event)) = timeout_at(until, subscription.next_event()).await {
             self.journey.events.push(event?);
