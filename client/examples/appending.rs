@@ -36,6 +36,7 @@ async fn append_a_batch(client: &Client) -> Result<()> {
 }
 
 async fn expect_a_revision(client: &Client) -> Result<()> {
+    cli(&["homes", "declare", "order", "eu", "--wait"]).await?;
     match client.append("order-7", event("Cancelled")).expect(Expect::Revision(0)).await {
         Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {
             println!("order-7 has changed, and nothing was written");
@@ -58,13 +59,13 @@ async fn read_decide_append(client: &Client) -> Result<()> {
 }
 
 async fn repeat_after_a_restart(client: &Client) -> Result<()> {
-    // The id is stored with the work.
-    let id = EventId(0x6f1c2a9e_3b7d_4c58_9a10_5e2f8d4b7c01_u128.to_be_bytes());
-    for _ in ["before the crash", "after the restart"] {
-        let append = client.append("order-7", event("Paid").id(id));
-        let paid = append.first_sent(Duration::from_secs(60)).await?;
-        println!("{}", if paid.repeated { "written earlier" } else { "written now" });
+    // Each id is stored with its row.
+    let outbox = [1_u128, 2, 3].map(|row| event("Sent").id(EventId(row.to_be_bytes())));
+    // Before the crash, and after the restart.
+    for rows in [&outbox[..2], &outbox[..]] {
+        client.append("outbox-7", rows.to_vec()).await?;
     }
+    println!("rows: {}", client.read_stream("outbox-7").collect().await?.len());
     Ok(())
 }
 
@@ -88,6 +89,7 @@ async fn retry_an_unknown_outcome(client: &Client) -> Result<()> {
 
 async fn append_during_a_partition(client: &Client) -> Result<()> {
     let asia = Client::builder().region("asia", [env::var("ASIA")?]).build()?;
+    cli(&["conflicts", "policy", "coupon", "keep-all"]).await?;
     cli(&["dev", "cut", "asia"]).await?;
     client.append("coupon-7", event("Redeemed")).expect(Expect::NoStream).await?;
     let append = asia.append("coupon-7", event("Redeemed")).expect(Expect::NoStream);

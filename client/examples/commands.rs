@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::env;
+use std::time::Duration;
 
 use anabranch_client::{Client, Event, NewEvent, StateCache};
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,8 @@ enum Show {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let client = Client::builder().region("eu", [env::var("EU")?]).build()?;
+    client.homes().declare("show", "eu").await?;
+    client.homes().await_all("show", Duration::from_secs(30)).await?;
     let sold = |seat: &str| NewEvent::of(&Show::Sold { seat: seat.to_owned(), cents: 4_950 });
     client.append("show-1", sold("A1")?).await?;
 

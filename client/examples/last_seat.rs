@@ -18,7 +18,7 @@ async fn main() -> anyhow::Result<()> {
 
 /// Takes a seat. Returns false if the course is full, or if the student has one.
 ///
-/// The rule holds within the region. For all regions, give the category a home, and add `.strict(true)`.
+/// If several regions write, first give the category `student` a home.
 async fn enrol(client: &Client, course: &str, student: &str) -> anyhow::Result<bool> {
     let stream = format!("student-{student}");
     let query = EventQuery::new(&["Enrolled"], &[course]).in_category("student");

@@ -46,7 +46,8 @@ public final class Appending {
         System.out.println("order-7 is at revision " + appended.revisions().get("order-7"));
     }
 
-    private static void expectRevision(Client client) {
+    private static void expectRevision(Client client) throws IOException, InterruptedException {
+        cli("homes", "declare", "order", "eu", "--wait");
         try {
             var cancelled = List.of(NewEvent.json("order-7", "Cancelled", "{}"));
             client.append(cancelled, AppendOptions.defaults().expectRevision("order-7", 0));
@@ -66,12 +67,12 @@ public final class Appending {
     }
 
     private static void repeatAfterRestart(Client client) {
-        UUID id = UUID.fromString("6f1c2a9e-3b7d-4c58-9a10-5e2f8d4b7c01"); // stored with the work
-        for (int process = 0; process < 2; process++) { // before the crash, and after the restart
-            var payment = List.of(NewEvent.json("order-7", "Paid", "{}").withId(id));
-            Appended paid = client.append(payment, AppendOptions.defaults().firstSentAgo(Duration.ofSeconds(60)));
-            System.out.println(paid.repeated() ? "written earlier" : "written now");
-        }
+        List<NewEvent> outbox = Stream.of(1, 2, 3) // each id is stored with its row
+                .map(row -> NewEvent.json("outbox-7", "Sent", "{}").withId(new UUID(0, row)))
+                .toList();
+        client.append(outbox.subList(0, 2)); // before the crash
+        client.append(outbox); // after the restart
+        System.out.println("rows: " + client.load(Read.stream("outbox-7")).events().size());
     }
 
     private static void waitForMoreRegions(Client client) {
@@ -93,6 +94,7 @@ public final class Appending {
     }
 
     private static void appendDuringPartition(Client client) throws IOException, InterruptedException {
+        cli("conflicts", "policy", "coupon", "keep-all");
         cli("dev", "cut", "asia");
         var redeemed = List.of(NewEvent.json("coupon-7", "Redeemed", "{}"));
         var isNew = AppendOptions.defaults().expectNoStream("coupon-7");

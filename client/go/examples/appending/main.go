@@ -43,6 +43,7 @@ func appendABatch(ctx context.Context, client *anabranch.Client) {
 }
 
 func expectARevision(ctx context.Context, client *anabranch.Client) {
+	cli("homes", "declare", "order", "eu", "--wait")
 	cancelled := []anabranch.NewEvent{{Stream: "order-7", Type: "Cancelled"}}
 	expect := map[string]anabranch.Expected{"order-7": anabranch.Revision(0)}
 	_, err := client.Append(ctx, cancelled, &anabranch.AppendOptions{Expect: expect})
@@ -72,18 +73,19 @@ func readDecideAppend(ctx context.Context, client *anabranch.Client) {
 }
 
 func repeatAfterARestart(ctx context.Context, client *anabranch.Client) {
-	// The id is stored with the work. A UUID fits.
-	id := [16]byte{0x6f, 0x1c, 0x2a, 0x9e, 0x3b, 0x7d, 0x4c, 0x58, 0x9a, 0x10, 0x5e, 0x2f, 0x8d, 0x4b, 0x7c, 0x01}
-	for range []string{"before the crash", "after the restart"} {
-		payment := []anabranch.NewEvent{{Stream: "order-7", Type: "Paid", ID: id}}
-		paid, err := client.Append(ctx, payment, &anabranch.AppendOptions{FirstSentAgo: time.Minute})
-		check(err)
-		if paid.Repeated {
-			fmt.Println("written earlier")
-		} else {
-			fmt.Println("written now")
-		}
+	var outbox []anabranch.NewEvent
+	for row := range byte(3) {
+		// Each id is stored with its row. A UUID fits.
+		outbox = append(outbox, anabranch.NewEvent{Stream: "outbox-7", Type: "Sent", ID: [16]byte{15: row + 1}})
 	}
+	// Before the crash, and after the restart.
+	for _, rows := range [][]anabranch.NewEvent{outbox[:2], outbox} {
+		_, err := client.Append(ctx, rows, nil)
+		check(err)
+	}
+	stored, _, err := client.ReadWithCursor(ctx, anabranch.Stream("outbox-7"), nil)
+	check(err)
+	fmt.Println("rows:", len(stored))
 }
 
 func waitForMoreRegions(ctx context.Context, client *anabranch.Client) {
@@ -113,6 +115,7 @@ func appendDuringAPartition(ctx context.Context, client *anabranch.Client) {
 	asia, err := anabranch.New(anabranch.Config{Endpoints: []string{os.Getenv("ASIA")}})
 	check(err)
 	defer asia.Close()
+	cli("conflicts", "policy", "coupon", "keep-all")
 	cli("dev", "cut", "asia")
 	redeemed := []anabranch.NewEvent{{Stream: "coupon-7", Type: "Redeemed"}}
 	isNew := map[string]anabranch.Expected{"coupon-7": anabranch.NoStream()}
