@@ -54,7 +54,7 @@ pub struct RetryKey {
 pub struct Appended {
     /// Identity of the first event. The others follow without gaps.
     pub first: Dot,
-    /// Number of events.
+    /// Number of events. Of a batch whose ids were partly stored, only the new events count here and in `first`.
     pub events: u32,
     /// Regional position of the first event.
     pub position: u64,

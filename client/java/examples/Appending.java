@@ -70,8 +70,8 @@ public final class Appending {
         List<NewEvent> outbox = Stream.of(1, 2, 3) // each id is stored with its row
                 .map(row -> NewEvent.json("outbox-7", "Sent", "{}").withId(new UUID(0, row)))
                 .toList();
-        client.append(outbox.subList(0, 2)); // before the crash
-        client.append(outbox); // after the restart
+        client.append(outbox.subList(0, 2), AppendOptions.defaults()); // before the crash
+        client.append(outbox, AppendOptions.defaults()); // after the restart
         System.out.println("rows: " + client.load(Read.stream("outbox-7")).events().size());
     }
 

@@ -202,3 +202,11 @@ pub fn read<T: Declare>(reader: &mut Reader) -> Result<Arc<T>, DecodeError> {
     let json: Json = serde_json::from_str(&text).map_err(|_| wrong())?;
     T::from_json(&json).map(Arc::new).map_err(|_| wrong())
 }
+
+/// Returns the names that can stand for a category: its own, and then its patterns, from the longest to `*`.
+pub fn names_of(category: &str) -> impl Iterator<Item = String> {
+    let ends = (0..=category.len()).rev().filter(|end| category.is_char_boundary(*end));
+    // No pattern stands for the store's own categories.
+    let ends = ends.filter(|_| !category.starts_with('$'));
+    [category.to_owned()].into_iter().chain(ends.map(|end| [&category[..end], "*"].concat()))
+}

@@ -134,8 +134,12 @@ impl<'a> Replay<'a> {
                 None if !self.timers.schedule_missing(self.member, lost).await? => continue,
                 None => copies::append(self.member, producer, &parts).await,
             };
-            lost.iter().for_each(|one| self.known.outdate(&one.event.stream, sent.is_ok()));
+            let count = parts.iter().filter(|part| part.is_written()).count();
+            let is_whole = sent.as_ref().is_ok_and(|appended| appended.events as usize >= count);
+            lost.iter().for_each(|one| self.known.outdate(&one.event.stream, is_whole));
             let refusal = match sent {
+                // Some of the events have come just now. The next decision finds the places of all.
+                Ok(_) if !is_whole => continue,
                 Ok(appended) => {
                     self.known.note_appended(lost, &mut parts, &appended);
                     return Ok(Ok(parts));

@@ -17,10 +17,10 @@ pub const PAID: &str = "paid";
 /// Category in which a group writes an invoice for each payment, with the same payload.
 pub const BILLED: &str = "billed";
 /// Category with a stream for each seat. A sale expects that stream to be empty. No one declares a policy.
-pub const SEATS: &str = "seat";
+pub const SEATS: &str = "stool";
 
 /// Category with a stream for each name. A claim expects that stream to be empty, under the policy `first-writer-wins`.
-pub const CLAIMS: &str = "claim";
+pub const CLAIMS: &str = "nickname";
 
 /// The payments that one reader has got.
 #[derive(Debug, Default)]

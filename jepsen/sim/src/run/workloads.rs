@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anabranch_core::timer;
 use anabranch_history::Reports;
-use anabranch_history::checks::defaults::{BILLED, PAID, SEATS};
+use anabranch_history::checks::defaults::{BILLED, CLAIMS, PAID, SEATS};
 use anabranch_history::checks::{self, residency::PREPARES};
 use anabranch_workload::{Mix, Plan as Work, Reach};
 use futures_util::future::LocalBoxFuture;
@@ -148,7 +148,7 @@ static ALL: [Workload; 18] = [
     Workload {
         clients: Some(defaults::clients),
         has_rested: |reports, _| reports.payments.busy.is_empty(),
-        ..Workload::of(Feature::Defaults, &[PAID, BILLED, SEATS])
+        ..Workload::of(Feature::Defaults, &[PAID, BILLED, SEATS, CLAIMS])
     },
     Workload { clients: Some(backups::clients), ..Workload::of(Feature::Backups, &[]) },
     Workload {

@@ -83,14 +83,6 @@ pub fn is_pattern(name: &str) -> bool {
 /// Pattern that stands for all categories.
 pub const EVERY: &str = "*";
 
-/// Returns the names that can stand for a category: its own, and then its patterns, from the longest to `*`.
-pub fn names_of(category: &str) -> impl Iterator<Item = String> {
-    let ends = (0..=category.len()).rev().filter(|end| category.is_char_boundary(*end));
-    // No pattern stands for the store's own categories.
-    let ends = ends.filter(|_| !category.starts_with('$'));
-    [category.to_owned()].into_iter().chain(ends.map(|end| [&category[..end], "*"].concat()))
-}
-
 /// Returns true if a stream holds changes of class.
 pub fn is_of_classes(stream: &str) -> bool {
     stream.starts_with(PREFIX)

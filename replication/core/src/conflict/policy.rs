@@ -6,8 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::Conflict;
 use super::run::Run;
-use crate::class;
-use crate::declared::{Declarations, Declare};
+use crate::declared::{Declarations, Declare, names_of};
 use crate::id::{Dot, RegionName};
 use crate::stamp::Stamp;
 
@@ -218,7 +217,7 @@ impl Declarations<Declaration> {
     /// Returns the policy of a category: its own, or else that of the longest pattern. Without any, all events count.
     pub fn policy(&self, category: &str) -> &Policy {
         let any = self.iter().next();
-        let declared = any.and_then(|_| class::names_of(category).find_map(|name| self.of(&name)));
+        let declared = any.and_then(|_| names_of(category).find_map(|name| self.of(&name)));
         declared.map_or(&Policy::KeepAll, |declared| &declared.declaration.policy)
     }
 }

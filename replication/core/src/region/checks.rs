@@ -5,7 +5,7 @@ use crate::aggregate::Definition;
 use crate::atlas::members::Status;
 use crate::class;
 use crate::conflict::Declaration;
-use crate::declared::Declare;
+use crate::declared::{Declare, names_of};
 use crate::id::RegionName;
 
 impl Region {
@@ -24,7 +24,7 @@ impl Region {
 
     /// Returns the streams whose declarations may decide the conflict policy of a category. The first one does.
     pub fn policy_streams(&self, category: &str) -> impl Iterator<Item = String> {
-        let streams = class::names_of(category).map(|name| Declaration::stream_of(&name));
+        let streams = names_of(category).map(|name| Declaration::stream_of(&name));
         streams.filter(|stream| self.versions.has(stream))
     }
 
@@ -32,7 +32,7 @@ impl Region {
     pub fn aggregates_under_policy(&self, name: &str) -> Vec<String> {
         let has_policy = |name: &str| self.versions.has(&Declaration::stream_of(name));
         let decides = |category: &&str| {
-            class::names_of(category)
+            names_of(category)
                 .find(|one| one == name || has_policy(one))
                 .is_some_and(|one| one == name)
         };

@@ -278,7 +278,7 @@ fn an_import_of_a_request_that_is_known_here_does_not_take_its_place() {
 }
 
 #[test]
-fn zombies_and_reused_ids_are_refused_on_the_way_and_after() {
+fn zombies_and_reused_ids_are_not_written_on_the_way_and_after() {
     let mut region = born("eu");
     let mut sequencer = leading(&region);
     let Ticketed { command, ticket, .. } = {
@@ -292,12 +292,13 @@ fn zombies_and_reused_ids_are_refused_on_the_way_and_after() {
         assert_eq!(other, Verdict::Refused(Refusal::SequenceReused { sequence: 1 }));
         for ids in [&[1][..], &[1, 3], &[3, 1], &[1, 2, 3]] {
             let (none, verdict) = ask(&mut sequencer, &region, plain(with_ids("s-1", ids)));
-            assert!(
-                matches!(verdict, Verdict::Refused(Refusal::IdReused { .. })),
-                "{ids:?}: {verdict:?}"
-            );
+            assert!(matches!(verdict, Verdict::Overlaps(_)), "{ids:?}: {verdict:?}");
             assert!(none.is_none());
         }
+        let mut partly = with_ids("s-1", &[1, 3]);
+        partly.events[1].id = None;
+        let verdict = ask(&mut sequencer, &region, plain(partly)).1;
+        assert!(matches!(verdict, Verdict::Refused(Refusal::IdReused { .. })), "{verdict:?}");
         if !told {
             accept(&mut region, &command);
             sequencer.applied(ticket);

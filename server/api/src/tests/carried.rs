@@ -183,6 +183,7 @@ async fn an_append_is_carried_to_its_home_and_what_comes_of_it_back() {
             "bed-1",
             Some(expectation::Expected::NoStream(expectation::NoStream {})),
         )],
+        regional_checks: true,
         ..append_of(vec![event("bed-1"), event("bed-2")])
     };
     let appended = world.carry("us", message.clone(), 0).await.unwrap();

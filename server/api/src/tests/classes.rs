@@ -74,6 +74,7 @@ impl World {
         let expected = Some(expected);
         let message = v1::AppendRequest {
             expectations: vec![v1::Expectation { stream: stream.to_owned(), expected }],
+            regional_checks: true,
             ..append_of(vec![event(stream)])
         };
         let appended = self.class_api(nth).handle_append(Request::new(message)).await?;

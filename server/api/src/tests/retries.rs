@@ -1,19 +1,15 @@
-//! Retries of requests with an id, in a region that has forgotten their first attempts.
-
-use std::fmt::Debug;
+//! Retries of requests with an id, in a region that has their first attempts only on its disk.
 
 use anabranch_proto::v1::access_client::AccessClient;
 use anabranch_proto::v1::change_group_request::Change;
 use anabranch_proto::v1::conflicts_client::ConflictsClient;
 use anabranch_proto::v1::groups_client::GroupsClient;
-use anabranch_proto::v1::refusal::Reason;
 use anabranch_proto::v1::transactions_client::TransactionsClient;
 use anabranch_proto::v1::{self, access_setting};
 use bytes::Bytes;
-use tonic::Status;
 
 use super::cluster::Cluster;
-use super::{append_of, event, reason};
+use super::{append_of, event};
 
 const ID: Bytes = Bytes::from_static(&[7; 16]);
 const AGE_MS: u64 = 60_000;
@@ -30,10 +26,12 @@ async fn push_out_requests(cluster: &Cluster) {
     }
 }
 
-#[track_caller]
-fn assert_forgotten(answer: Result<impl Debug, Status>) {
-    let status = answer.unwrap_err();
-    assert!(matches!(reason(&status), Reason::Forgotten(_)), "{status:?}");
+/// Sends a retry, which must succeed and write nothing.
+async fn assert_repeated<T>(cluster: &Cluster, retry: impl Future<Output = tonic::Result<T>>) {
+    let position = || cluster.shards[0].state().frontier().events();
+    let before = position();
+    assert_eq!(retry.await.err().map(|status| status.to_string()), None);
+    assert_eq!(position(), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,7 +49,7 @@ async fn a_committed_transaction_is_not_prepared_again() {
     transactions.decide(commit).await.unwrap();
     push_out_requests(&cluster).await;
     let retry = v1::PrepareTransactionRequest { first_sent_ms_ago: AGE_MS, ..first };
-    assert_forgotten(transactions.prepare(retry).await);
+    assert_repeated(&cluster, transactions.prepare(retry)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,7 +69,7 @@ async fn a_group_is_not_reset_again() {
     groups.change(first.clone()).await.unwrap();
     push_out_requests(&cluster).await;
     let retry = v1::ChangeGroupRequest { first_sent_ms_ago: AGE_MS, ..first };
-    assert_forgotten(groups.change(retry).await);
+    assert_repeated(&cluster, groups.change(retry)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,7 +85,7 @@ async fn a_role_is_not_granted_again() {
     access.change(first.clone()).await.unwrap();
     push_out_requests(&cluster).await;
     let retry = v1::ChangeAccessRequest { first_sent_ms_ago: AGE_MS, ..first };
-    assert_forgotten(access.change(retry).await);
+    assert_repeated(&cluster, access.change(retry)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,5 +99,5 @@ async fn a_conflict_is_not_resolved_again() {
     conflicts.resolve(first.clone()).await.unwrap();
     push_out_requests(&cluster).await;
     let retry = v1::ResolveRequest { first_sent_ms_ago: AGE_MS, ..first };
-    assert_forgotten(conflicts.resolve(retry).await);
+    assert_repeated(&cluster, conflicts.resolve(retry)).await;
 }

@@ -65,7 +65,12 @@ async fn an_expected_revision_means_the_events_that_were_read_in_another_region(
     assert_eq!((&*seen.kind, seen.revision, read.region()), ("PlacedInUs", 0, Some("us")));
 
     // Eu has another event under that number.
-    let pay = || client.append("order-1", event("Paid")).expect(Expect::Revision(seen.revision));
+    let pay = || {
+        client
+            .append("order-1", event("Paid"))
+            .expect(Expect::Revision(seen.revision))
+            .regional_checks(true)
+    };
     let error = answer_to(pay).await;
     assert!(matches!(&error, AppendError::NotCaughtUp { region, .. } if region == "eu"), "{error}");
     let noted = client.append("note-1", event("Noted")).await.unwrap();

@@ -123,11 +123,15 @@ async fn a_retry_with_a_key_is_written_once_and_is_never_called_refused() {
 async fn a_retry_is_not_taken_for_a_first_attempt_that_was_forgotten() {
     let cluster = Cluster::start_remembering("eu", &["eu"], 1, Default::default(), 4096).await;
     let mut events = cluster.events(0).await;
+    let producer = Some(v1::Producer { id: vec![9; 16].into(), epoch: 1, sequence: 1 });
+    let by_sequence = v1::AppendRequest { producer, ..append_of(vec![event("order-2")]) };
+    events.append(by_sequence.clone()).await.unwrap();
     events.append(with_id("order-1", 255)).await.unwrap();
     for nth in 0..200 {
         events.append(with_id(&format!("other{nth}-1"), nth)).await.unwrap();
     }
-    let status = events.append(retried(with_id("order-1", 255))).await.unwrap_err();
+    assert!(events.append(retried(with_id("order-1", 255))).await.unwrap().into_inner().repeated);
+    let status = events.append(retried(by_sequence)).await.unwrap_err();
     assert!(matches!(reason(&status), Reason::Forgotten(_)), "{status:?}");
 }
 

@@ -36,7 +36,7 @@ fn a_check_is_refused_until_its_category_has_a_home_or_a_policy() {
 
     at(&eu, "homes declare seat eu --wait");
     at(&us, "append seat-2 Sold --expect none");
-    refused(&eu, "append seat-2 Sold --expect none", "expected no events");
+    refused(&eu, "append seat-2 Sold --expect none", "seat-2 is at revision 0");
 
     at(&eu, "conflicts policy car* keep-all");
     at(&us, "append cart-1 Opened --expect none");

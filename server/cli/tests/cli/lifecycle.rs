@@ -210,6 +210,7 @@ async fn a_lost_region_is_sealed_its_losses_are_named_and_its_disks_bring_them_b
     std::fs::remove_dir_all(eu.data()).unwrap();
     eu.spawn(anabranch::<&str>([]));
     follow("rebuild", &us, "");
+    at(&eu, "conflicts policy order keep-all");
     at(&eu, "append order-7 Shipped --expect 0 --regions 3");
     agree(&us);
 }

@@ -68,6 +68,10 @@ fn follow(dev: Dev, pages: impl Iterator<Item = (&'static str, usize)>) {
     // The node may be a follower, which applies an append a moment after it has answered. A
     // person is slower than that.
     let exports = format!("{}export ANABRANCH_SESSION='{}'\n", dev.exports, session.display());
+    // The page on conditions is written for one region.
+    for category in ["student", "course"] {
+        run_block(&format!("$ anabranch conflicts policy {category} keep-all\n…"), &exports);
+    }
     for (page, commands) in pages {
         // After `dev heal`, events may go through a third region for a moment. Homes need the direct links.
         eventually("all links are direct", || dev.direct_links() == 6);

@@ -56,6 +56,7 @@ async fn a_purge_waits_for_a_parked_region_and_the_order_goes_on_from_its_base()
         fill(&eu, "kept-2").await;
         agree(&eu);
     }
+    at(&eu, "conflicts policy gone keep-all");
     client("eu", &eu)
         .append("gone-1", event("Again"))
         .expect(Expect::Revision(1_000))

@@ -270,6 +270,7 @@ fn two_regions_are_imported_into_compared_exported_and_restarted() {
     assert_eq!(exported[0], exported[1]);
     assert!(exported[0].iter().any(|line| line.contains(r#""data":{"nth":1999}"#)));
 
+    done(["conflicts", "policy", "file", "keep-all", "--endpoint", &eu]);
     let refused = run(["append", "file-0", "X", "--expect", "none", "--endpoint", &eu]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(text(&refused.stderr).contains("nothing was written: file-0 is at revision"));

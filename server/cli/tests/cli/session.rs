@@ -7,6 +7,7 @@ use crate::{done, run, text};
 fn a_revision_that_was_read_in_one_region_is_another_event_in_the_next_and_refused() {
     let (dir, [eu, us], link) = two_linked_regions();
     let session = dir.path().join("session").display().to_string();
+    done(["conflicts", "policy", "order", "keep-all", "--endpoint", &eu.endpoint]);
     link.cut();
     done(["append", "order-1", "PlacedInEu", "--endpoint", &eu.endpoint]);
     done(["append", "order-1", "PlacedInUs", "--endpoint", &us.endpoint]);

@@ -76,6 +76,7 @@ fn an_append_shows_its_steps_and_a_reader_in_another_region_links_to_it() {
         region.start_by(command);
     }
     let [eu, us] = regions.each_ref().map(|region| format!("--endpoint={}", region.endpoint));
+    done(["conflicts", "policy", "a", "keep-all", &eu]);
     done(["append", "a-1", "NotSampled", &eu, &caller(1, "00")]);
     done(["append", "a-1", "Sampled", "--regions=2", &eu, &caller(2, "01")]);
     done(["read", "--stream=a-1", &us, &caller(3, "01")]);
@@ -116,6 +117,7 @@ fn a_silent_collector_holds_nothing_up_and_json_lines_name_the_trace() {
     command.envs([("OTEL_BSP_SCHEDULE_DELAY", "50"), ("OTEL_BSP_MAX_QUEUE_SIZE", "2")]);
     command.stderr(File::create(&log).unwrap());
     region.start_by(command);
+    done(["conflicts", "policy", "a", "keep-all", "-e", &region.endpoint]);
     for number in 1..=3 {
         let output = run([
             "append",

@@ -133,8 +133,8 @@ fn manifests_and_parts_in_the_archive_keep_their_bytes() {
     node.publish(0..1, 0);
     let object = |name: String| archive.objects().unwrap()[&name].to_vec();
     let part = node.store.kept_parts()[1].object.clone().unwrap();
-    check_recorded("archived-manifest-1", &object(node.store.manifest_id().unwrap().name()));
-    check_recorded("archived-part-1", &object(part.name()));
+    check_recorded("archived-manifest-2", &object(node.store.manifest_id().unwrap().name()));
+    check_recorded("archived-part-2", &object(part.name()));
 }
 
 #[test]
@@ -161,13 +161,15 @@ fn manifests_and_parts_keep_their_bytes() {
 }
 
 #[allow(clippy::disallowed_methods)] // The recordings are real files.
+pub(super) fn recording(name: &str) -> Vec<u8> {
+    std::fs::read(recorded_folder().with_file_name(name)).unwrap()
+}
+
+#[allow(clippy::disallowed_methods)] // The recordings are real files.
 pub(super) fn check_recorded(name: &str, written: &[u8]) {
     let file = recorded_folder().with_file_name(name);
     if !file.exists() && std::env::var_os("ANABRANCH_RECORD").is_some() {
         std::fs::write(&file, written).unwrap();
     }
-    assert!(
-        std::fs::read(file).unwrap() == written,
-        "the bytes of {name} differ from those in existing files"
-    );
+    assert!(recording(name) == written, "the bytes of {name} differ from those in existing files");
 }

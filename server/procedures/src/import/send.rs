@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anabranch_client::{
-    Append, AppendError, Client, EventId, NewEvent, Producer, ProducerId, Refusal, event,
+    Append, AppendError, Appended, Client, EventId, NewEvent, Producer, ProducerId, Refusal, event,
 };
 use anabranch_core::happened::{ORIGIN_KEY, REGION_KEY, TIME_KEY};
 use anabranch_core::shard::{is_of_rules, shard_of};
@@ -132,8 +132,7 @@ impl Sender {
         // An earlier attempt may have been at any time.
         let append = if is_new { append } else { append.first_sent(Duration::MAX) };
         match with(append, rest).await {
-            Ok(appended) if appended.repeated => self.tally.known += events.len() as u64,
-            Ok(_) => self.tally.added += events.len() as u64,
+            Ok(appended) => self.count(events, &appended),
             Err(error) if is_to_be_split(&error) => self.append_missing(events).await?,
             // A tombstone or a forgotten subject refuses events that are not wanted anyway.
             Err(AppendError::Refused(_)) if events.iter().any(|step| step.is_gone) => {
@@ -147,6 +146,13 @@ impl Sender {
             self.new.clear();
         }
         Ok(())
+    }
+
+    /// The node has left out the events that it had.
+    fn count(&mut self, sent: &[&Step], appended: &Appended) {
+        let added = if appended.repeated { 0 } else { u64::from(appended.events) };
+        self.tally.added += added;
+        self.tally.known += sent.len() as u64 - added;
     }
 
     /// Appends only the events that are missing in their streams.
@@ -177,7 +183,7 @@ impl Sender {
             let Some((first, rest)) = part.split_first() else { continue };
             let append = self.client.append(first.entry.stream.clone(), new_event(first));
             match with(append, rest).await {
-                Ok(_) => self.tally.added += part.len() as u64,
+                Ok(appended) => self.count(part, &appended),
                 // The event exists at the home of its stream, but has not arrived here yet.
                 Err(error) if is_known(&error) && rest.is_empty() => self.tally.known += 1,
                 Err(error) if is_to_be_split(&error) && !rest.is_empty() => {

@@ -139,6 +139,7 @@ async fn a_region_is_renewed_only_with_the_events_of_its_backup() {
     at(&eu, "restore --as region");
     spawn(&mut eu);
     at(&us, "regions rebuild eu --within 120");
+    at(&eu, "conflicts policy cart keep-all");
     at(&eu, "append cart-1 Renewed --expect 1 --regions 3 --within 60");
 
     // No restore is needed if the other regions hold all that the backup has.

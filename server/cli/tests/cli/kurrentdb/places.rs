@@ -40,6 +40,7 @@ async fn positions_are_exact_as_doubles_and_long_ones_stay_valid_and_rise() {
 async fn an_event_beside_a_deletion_keeps_its_stream_in_both_regions() {
     let (_dir, regions, link) = two_linked_regions();
     let [mut eu, mut us] = regions.each_ref().map(Kurrent::of);
+    at(&regions[0], "conflicts policy cart keep-all");
     eu.fill("cart-1", 0..1).await;
     agree(&regions[0]);
     link.cut();
@@ -81,6 +82,7 @@ async fn a_category_resolves_the_links_in_its_streams() {
 async fn a_link_means_the_same_event_in_both_regions() {
     let (_dir, regions, link) = two_linked_regions();
     let [mut eu, mut us] = regions.each_ref().map(Kurrent::of);
+    at(&regions[0], "conflicts policy ln keep-all");
     link.cut();
     us.append("ln-1", 0, "Added", "us").await.unwrap();
     us.fill("ln-1", 1..9).await;

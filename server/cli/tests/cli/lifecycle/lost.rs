@@ -77,6 +77,7 @@ async fn a_caller_that_was_given_no_lost_event_continues_without_a_seal() {
     lose_eu(&mut regions);
 
     let us = &regions[2];
+    at(us, "conflicts policy * keep-all");
     let go_on = |command: &str| at(us, &format!("{command} {session}"));
     go_on(&format!("append order-1 Shipped --expect 1 --unless tag=ada --after {}", file("ada")));
     let next =

@@ -249,15 +249,34 @@ fn a_start_reads_no_summarized_file_and_a_read_repairs_it() {
 }
 
 #[test]
+fn files_without_retry_keys_are_read_and_then_replaced() {
+    let history = history(4, 300, mixed);
+    let disk = node(&history).disk;
+    let old = [(".sum", "summary-1"), (".idx", "terms-1")].map(|(suffix, name)| {
+        let path = files(&disk, suffix).remove(0);
+        let new = disk.content(&path).unwrap();
+        disk.set_content(&path, &super::super::recorded::recording(name));
+        (path, new)
+    });
+    let store = reopen(&disk, &history).store;
+    check_searches(&store.shared.live.index, &history, 0..10);
+    tend(&store);
+    check_searches(&store.shared.live.index, &history, 0..10);
+    for (path, new) in old {
+        assert!(disk.content(&path).unwrap() == new, "{path:?}");
+    }
+}
+
+#[test]
 fn a_damaged_or_foreign_summary_is_replaced() {
     let other = node(&history(4, 300, |at| (mixed(at).0.to_uppercase(), mixed(at).1))).disk;
     let history = history(4, 300, mixed);
     let disk = node(&history).disk;
     let path = &files(&disk, ".sum")[0];
     let whole = disk.content(path).unwrap();
-    super::super::recorded::check_recorded("summary-1", &whole);
+    super::super::recorded::check_recorded("summary-2", &whole);
     super::super::recorded::check_recorded(
-        "terms-1",
+        "terms-2",
         &disk.content(&files(&disk, ".idx")[0]).unwrap(),
     );
     let flipped = (0..whole.len()).rev().step_by(67).map(|at| {
