@@ -2,11 +2,12 @@
 //!
 //! The log keeps all copies, and each has a revision and a position. Readers get one of them (docs/adr/0060-twins.md).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::codec::{DecodeError, Put, Reader};
+use crate::context::Context;
 use crate::id::{Dot, Origin, Seq};
 use crate::stamp::Stamp;
 
@@ -26,8 +27,15 @@ pub struct Twin {
 pub struct Twins {
     /// For each copy, all copies of its event, by position.
     copies: BTreeMap<Origin, BTreeMap<Seq, Arc<[Twin]>>>,
-    /// For each stream, the newest run of revisions that are all copies of earlier events.
-    runs: BTreeMap<Box<str>, Range<u64>>,
+    streams: BTreeMap<Box<str>, InStream>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct InStream {
+    /// Newest run of revisions that are all copies of earlier events.
+    run: Range<u64>,
+    /// Each copy that came after another one.
+    later: BTreeSet<Dot>,
 }
 
 impl Twins {
@@ -56,11 +64,30 @@ impl Twins {
 
     /// Returns the revision after the last event that a reader gets of a stream with this many events.
     pub fn shown_end(&self, stream: &str, events: u64) -> u64 {
-        self.runs.get(stream).filter(|run| run.end == events).map_or(events, |run| run.start)
+        let run = self.streams.get(stream).map(|of| &of.run);
+        run.filter(|run| run.end == events).map_or(events, |run| run.start)
+    }
+
+    /// Returns the number of copies in a stream that outlive the deletion of a cut, but that no reader gets.
+    pub fn hidden_beyond(&self, stream: &str, cut: &Context) -> u64 {
+        let later = self.streams.get(stream).into_iter().flat_map(|of| &of.later);
+        let events = later.map(|dot| self.copies_of(&dot.origin, dot.seq));
+        let events = BTreeMap::from_iter(events.filter_map(|all| Some((&all.first()?.dot, all))));
+        let hidden = |all: &[Twin]| {
+            all.iter().filter(|twin| !cut.covers_dot(&twin.dot)).count().min(all.len() - 1)
+        };
+        events.into_values().map(hidden).sum::<usize>() as u64
     }
 
     /// The copies of a stream must come in the order of their revisions.
     pub(crate) fn pair(&mut self, earlier: Twin, later: Twin, stream: &str, revision: u64) {
+        let of_stream = self.streams.entry(stream.into()).or_default();
+        of_stream.later.insert(later.dot.clone());
+        let run = &mut of_stream.run;
+        if run.end < revision {
+            run.start = revision;
+        }
+        run.end = run.end.max(revision + 1);
         let mut all = Vec::new();
         for twin in [earlier, later] {
             all.extend_from_slice(self.copies_of(&twin.dot.origin, twin.dot.seq));
@@ -69,11 +96,6 @@ impl Twins {
         all.sort_unstable_by_key(|twin| twin.position);
         all.dedup();
         self.put(all.into());
-        let run = self.runs.entry(stream.into()).or_default();
-        if run.end < revision {
-            run.start = revision;
-        }
-        run.end = run.end.max(revision + 1);
     }
 
     fn put(&mut self, all: Arc<[Twin]>) {
@@ -98,11 +120,16 @@ impl Twins {
                 out.put_varint(*position);
             }
         }
-        out.put_varint(self.runs.len() as u64);
-        for (stream, run) in &self.runs {
+        out.put_varint(self.streams.len() as u64);
+        for (stream, InStream { run, later }) in &self.streams {
             out.put_slice_with_len(stream.as_bytes());
             out.put_varint(run.start);
             out.put_varint(run.end);
+            out.put_varint(later.len() as u64);
+            for dot in later {
+                dot.origin.encode(out);
+                out.put_varint(dot.seq.0);
+            }
         }
     }
 
@@ -110,7 +137,7 @@ impl Twins {
         let mut twins = Self::default();
         for _ in 0..reader.count("events with copies", 2 * Origin::ENCODED_MIN)? {
             let all = (0..reader.count("copies", Origin::ENCODED_MIN)?).map(|_| {
-                let dot = Dot { origin: Origin::decode(reader)?, seq: Seq(reader.varint("seq")?) };
+                let dot = read_dot(reader)?;
                 let stamp = Stamp(reader.u64("stamp")?);
                 Ok(Twin { dot, stamp, position: reader.varint("position")? })
             });
@@ -119,10 +146,17 @@ impl Twins {
         for _ in 0..reader.count("streams with copies", 3)? {
             let stream = reader.text("stream")?;
             let run = reader.varint("revision")?..reader.varint("revision")?;
-            twins.runs.insert(stream.as_str().into(), run);
+            let later =
+                (0..reader.count("later copies", Origin::ENCODED_MIN)?).map(|_| read_dot(reader));
+            let later = later.collect::<Result<_, DecodeError>>()?;
+            twins.streams.insert(stream.as_str().into(), InStream { run, later });
         }
         Ok(twins)
     }
+}
+
+fn read_dot(reader: &mut Reader) -> Result<Dot, DecodeError> {
+    Ok(Dot { origin: Origin::decode(reader)?, seq: Seq(reader.varint("seq")?) })
 }
 
 #[cfg(test)]

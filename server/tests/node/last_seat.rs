@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anabranch_client::{Client, Condition, EventQuery, HandOver, event};
+use anabranch_client::{Client, Condition, EventQuery, HandOver, Policy, event};
 use anabranch_core::{Dot, Refusal};
 use anabranch_local::Plan;
 use anabranch_server::node::Node;
@@ -148,6 +148,9 @@ async fn each_of_a_thousand_races_has_one_winner_while_the_home_moves() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_home_a_region_has_at_most_one_winner_and_all_list_the_breaches() {
     let school = School::open(100).await;
+    for client in &school.clients {
+        client.set_policy("student", &Policy::KeepAll, None).await.unwrap();
+    }
     let races = stream::iter(0..100).map(|course| school.race(course, false));
     let winners: Vec<_> = races.buffered(AT_ONCE).collect().await;
     let mut pairs = BTreeSet::new();

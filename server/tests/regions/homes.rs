@@ -43,7 +43,7 @@ impl World {
                     expectations,
                     condition: None,
                     first_sent: None,
-                    regional_checks: false,
+                    regional_checks: true,
                 },
                 1,
                 SOON,

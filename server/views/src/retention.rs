@@ -330,7 +330,17 @@ impl Sweeper {
         stream: &str,
         most: u64,
     ) -> Result<Option<Context>, StoreError> {
-        let Some(cut) = before_newest(view, stream, most)? else { return Ok(None) };
+        // The copies of a retry count once, and not at all if one of them is deleted.
+        let mut hidden = 0;
+        let cut = loop {
+            let Some(cut) = before_newest(view, stream, most.saturating_add(hidden))? else {
+                return Ok(None);
+            };
+            match view.region(|region| region.twins().hidden_beyond(stream, &cut)) {
+                more if more > hidden => hidden = more,
+                _ => break cut,
+            }
+        };
         let winners = Winners::of(view, category(stream))?;
         if winners.as_ref().is_some_and(|winners| !winners.known_part(&cut).covers(&cut)) {
             self.waiting.insert(stream.to_owned());

@@ -278,7 +278,8 @@ async fn updates_and_subscriptions_without_losers_agree_in_both_regions() {
         at(region, &format!("append seat-1 Offered --data 0 --id {ID}"));
     }
     at(&eu, "append seat-1 Claimed --data 1 --expect 0");
-    at(&us, "append seat-1 Claimed --data 2 --expect 0");
+    let bob = "append seat-1 Claimed --data 2 --id 00000000-0000-0000-0000-000000000b0b";
+    at(&us, &format!("{bob} --expect 0"));
     assert_eq!(basis(&clients[1], &caches[1]).await, ["0", "2"]);
     let mut tables =
         clients.each_ref().map(|it| it.subscribe_category("seat").without_losers(true).start());
@@ -288,6 +289,9 @@ async fn updates_and_subscriptions_without_losers_agree_in_both_regions() {
     for (client, cache) in clients.iter().zip(&caches) {
         assert_eq!(basis(client, cache).await, ["0", "1"]);
     }
+    // A retry gets its first result, but a new decision must not.
+    at(&us, &format!("{bob} --expect 0"));
+    refused(&us, &format!("{bob} --expect 3"), "has lost a conflict");
     // The last event in `eu` is the loser.
     clients[0].update("seat-1", |_| vec![event("Paid").payload("3")]).await.unwrap();
     for table in &mut tables {

@@ -9,15 +9,21 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_base::env::blocking;
+use anabranch_core::conflict::Standing;
 use anabranch_core::event::RetryKey;
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::refusal::Invalid;
 use anabranch_core::region::{Known, Receipt, RequestKey};
-use anabranch_core::sequencer::Submission;
-use anabranch_core::{Refusal, Region, Request, Stamp};
+use anabranch_core::sequencer::{Expected, Submission};
+use anabranch_core::{Dot, Refusal, Region, Request, Stamp};
 use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_views::read::Delivered;
+use anabranch_views::read::groups::by_dots;
 use tokio::time::Instant;
 
 use super::append::streams_of;
+use super::outcomes::outcomes;
 use super::retry::{Sent, unreadable};
 use super::{Call, Gateway};
 use crate::shard::{AppendError, Appended, Shard, ShardState};
@@ -43,6 +49,10 @@ impl Gateway {
     ) -> Result<Appended, AppendError> {
         let account = &call.pass.account;
         let began = Instant::now();
+        let read_up_to = submission.expectations.iter().find_map(|on| match on.expected {
+            Expected::Revision(revision) if streams.first() == Some(&on.stream) => Some(revision),
+            _ => None,
+        });
         let mut rest = Rest { submission, sent, stored: Vec::new() };
         let mut searches = rest.may_be_stored(shard.state(), began);
         loop {
@@ -53,7 +63,9 @@ impl Gateway {
             }
             let Rest { submission, sent, stored } = rest;
             if submission.request.events.is_empty() {
-                return Ok(shard.acknowledge(Arc::new(repeated(&stored, streams)), true));
+                let appended = shard.acknowledge(Arc::new(repeated(&stored, streams)), true);
+                self.check_not_lost(shard, &appended.receipt, read_up_to, deadline).await?;
+                return Ok(appended);
             }
             let written = (!stored.is_empty()).then(|| streams_of(&submission.request.events));
             let appended = if submission.condition.is_some() {
@@ -70,6 +82,7 @@ impl Gateway {
             };
             if appended.repeated {
                 Box::pin(sent.check(shard, account, &appended)).await?;
+                self.check_not_lost(shard, &appended.receipt, read_up_to, deadline).await?;
             }
             if let Some(written) = &written {
                 let receipt = Arc::make_mut(&mut appended.receipt);
@@ -79,6 +92,34 @@ impl Gateway {
             }
             return Ok(appended);
         }
+    }
+
+    /// Refuses to repeat the success of an event that has lost a conflict, if the caller has read beyond it. That is no
+    /// retry, but a new decision on a history without the event.
+    #[anabranch_base::boxed]
+    async fn check_not_lost(
+        &self,
+        shard: &Shard,
+        first: &Receipt,
+        read_up_to: Option<u64>,
+        deadline: Instant,
+    ) -> Result<(), AppendError> {
+        if read_up_to.is_none_or(|read| first.last_revisions.first().is_none_or(|at| read < *at)) {
+            return Ok(());
+        }
+        let state = Arc::clone(shard.state());
+        let dots = vec![Dot { origin: first.origin.clone(), seq: first.first }];
+        let deliver = |event| Delivered { event, global_position: None };
+        let stored = blocking(move || by_dots(state.store(), dots, deliver)).await;
+        let stored = Vec::from_iter(stored.map_err(unreadable)?.into_values());
+        let found = outcomes(self.shards(), &stored, deadline).await;
+        let found = found.map_err(|error| AppendError::Unknown { reason: error.to_string() })?;
+        if found.iter().flatten().all(|one| one.standing != Standing::Lost) {
+            return Ok(());
+        }
+        let problem =
+            "belongs to an event that has lost a conflict; give the new decision a new id";
+        Err(Refusal::Invalid(Invalid::new("events.id", problem, 0, 0)).into())
     }
 }
 

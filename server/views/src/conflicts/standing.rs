@@ -79,7 +79,8 @@ pub(super) fn of_events(
                 for (event, found, outcomes) in in_conflict {
                     // A reader may have any copy of the event, and they win and lose together.
                     let twins = view.region(|region| {
-                        let twins = region.twins().of(&event.dot.origin, event.dot.seq);
+                        let twins =
+                            region.twins().copies_of(&event.dot.origin, event.dot.seq).iter();
                         Vec::from_iter(twins.map(|twin| Run::of(&twin.dot, twin.stamp)))
                     });
                     let counts = |twin| outcomes.standing(twin, &[]) != Standing::Lost;

@@ -172,3 +172,22 @@ fn a_failed_sync_and_a_power_loss_at_any_step_of_compaction_lose_nothing() {
         assert_eq!(site.stubs().len(), 20);
     }
 }
+
+#[test]
+fn a_limit_on_events_counts_the_copies_of_a_retry_once() {
+    let [eu, us] = ["eu", "us"].map(|region| Site::new(region, &["eu", "us"], 4));
+    eu.finalize();
+    let id = Some(anabranch_core::EventId([1; 16]));
+    let retried = || vec![vec![anabranch_core::Event { id, ..event("level-1", "Set", 5) }]];
+    eu.append(1, vec![vec![event("level-1", "Set", 4)]]);
+    eu.append(2, retried());
+    us.append(3, retried());
+    eu.import(&us, 10);
+    let deleted = |most| {
+        let cut = too_many(&*eu, "level-1", most).unwrap().unwrap_or_default();
+        eu.known().iter().filter(|one| cut.covers_dot(&one.dot)).count()
+    };
+    assert_eq!([1, 2].map(deleted), [1, 0]);
+    eu.append(4, vec![vec![event("level-1", "Set", 6)]]);
+    assert_eq!([1, 2, 3].map(deleted), [3, 1, 0]);
+}
