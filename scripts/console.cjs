@@ -399,7 +399,7 @@ async function main() {
   try {
     await untilReady(regions.console);
     for (const name of REGIONS) await untilLinked(name);
-    await run("conflicts", "policy", "seat", "resolver", "--endpoint", regions.at("eu"));
+    await run("conflicts", "policy", "seat", "resolver", "--groups-count-losers", "--endpoint", regions.at("eu"));
     await run("aggregate", "define", "examples/definitions/stock.toml", "--endpoint", regions.at("eu"));
     await write(regions, 6);
     await run("verify", "--wait", "60", "--endpoint", regions.at("eu"));

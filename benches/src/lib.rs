@@ -19,6 +19,7 @@ pub mod distance;
 pub mod floors;
 pub mod groups;
 pub mod growth;
+pub mod ids;
 pub mod instructions;
 pub mod lag;
 pub mod load;

@@ -2,7 +2,7 @@
 
 use anabranch_bench::{
     absence, ageing, aggregates, backup, commands, compare, disasters, distance, floors, groups,
-    growth, instructions, load, operations, overload, security, served, subscribers, suite,
+    growth, ids, instructions, load, operations, overload, security, served, subscribers, suite,
 };
 use clap::{Parser, Subcommand};
 
@@ -48,6 +48,8 @@ enum What {
     Groups(groups::GroupsArgs),
     /// Measures a command on a short and a long stream, with and without a cached state.
     Commands,
+    /// Measures appends with fresh event ids, beside another binary.
+    Ids(ids::IdsArgs),
     /// Measures an operation on a counter beside a plain append.
     Operations,
     /// Measures very many subscriptions, of which half stop reading.
@@ -92,6 +94,7 @@ fn main() -> anyhow::Result<()> {
             What::Away(args) => absence::away(&args).await,
             What::Backup(args) => backup::run(&args).await,
             What::Commands => commands::run().await,
+            What::Ids(args) => ids::run(&args).await,
             What::Operations => operations::run().await,
             What::Groups(args) => groups::run(&args).await,
             What::Subscribers(args) => subscribers::run(&args).await,

@@ -31,6 +31,8 @@ type GroupOptions struct {
 	Home string
 	// Regional makes each region hand out the events that were written there.
 	Regional bool
+	// CountLosers accepts that the group gets the events that lose under a conflict policy. Otherwise such a group is refused.
+	CountLosers bool
 }
 
 // Delivery is an event that a consumer has to handle.
@@ -50,7 +52,7 @@ func (c *Client) CreateGroup(ctx context.Context, group string, selection Select
 		return invalid("the group %s needs a category or all streams, without a query", group)
 	}
 	o := orZero(options)
-	request := &pb.CreateGroupRequest{Group: group, Home: o.Home, Settings: &pb.GroupSettings{
+	request := &pb.CreateGroupRequest{Group: group, Home: o.Home, CountLosers: o.CountLosers, Settings: &pb.GroupSettings{
 		Category: selection.name, Filter: &pb.Filter{Types: o.Types}, Regional: o.Regional,
 		TimeoutMs: millis32(o.Timeout), Attempts: o.Attempts,
 	}}

@@ -143,6 +143,7 @@ impl Group {
             category: None,
             from: From::Start,
             home: String::new(),
+            count_losers: false,
         }
     }
 
@@ -250,6 +251,7 @@ pub struct CreateGroup {
     category: Option<String>,
     from: From,
     home: String,
+    count_losers: bool,
 }
 
 impl CreateGroup {
@@ -277,6 +279,10 @@ impl CreateGroup {
         self.settings.regional = regional;
         self
     }
+    /// Accepts that the group gets the events that lose under a conflict policy. Otherwise such a group is refused.
+    pub fn count_losers(self, count_losers: bool) -> Self {
+        Self { count_losers, ..self }
+    }
     /// Sets the time that a member has for an event. The default is 30 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout_ms = timeout.as_millis().try_into().unwrap_or(u32::MAX);
@@ -294,7 +300,14 @@ impl IntoFuture for CreateGroup {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { group: Group { client, name, .. }, mut settings, category, from, home } = self;
+        let Self {
+            group: Group { client, name, .. },
+            mut settings,
+            category,
+            from,
+            home,
+            count_losers,
+        } = self;
         Box::pin(async move {
             check_not_empty("category", category.as_deref())?;
             settings.category = category.unwrap_or_default();
@@ -304,6 +317,7 @@ impl IntoFuture for CreateGroup {
                 start: Some(start(from)?),
                 home,
                 session_token: client.session().to_send(),
+                count_losers,
             };
             let created = client
                 .ask(client.asking(true), |channel| async {

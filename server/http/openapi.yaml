@@ -803,6 +803,7 @@ components:
         from: {type: string, enum: [start, end], default: start}
         home: {type: string}
         regional: {type: boolean, default: false}
+        count_losers: {type: boolean, default: false}
         timeout_ms: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
         attempts: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
       examples: [{category: order}]

@@ -463,13 +463,15 @@ type SetPolicyRequest struct {
 	Category string                 `protobuf:"bytes,1,opt,name=category,proto3" json:"category,omitempty"`
 	// keep-all, last-writer-wins, first-writer-wins, region-priority or resolver. docs/model/conflicts.md
 	// explains them.
-	Policy        string   `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`
-	Regions       []string `protobuf:"bytes,3,rep,name=regions,proto3" json:"regions,omitempty"`                               // for region-priority: most important region first; at most 64
-	Version       uint32   `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`                              // the highest version applies; 0: the next one
-	SessionToken  []byte   `protobuf:"bytes,5,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"` // as in AppendRequest
-	DeadlineMs    uint32   `protobuf:"varint,6,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`      // longest wait for the session token; 0: 1000 ms
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Policy       string   `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`
+	Regions      []string `protobuf:"bytes,3,rep,name=regions,proto3" json:"regions,omitempty"`                               // for region-priority: most important region first; at most 64
+	Version      uint32   `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`                              // the highest version applies; 0: the next one
+	SessionToken []byte   `protobuf:"bytes,5,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"` // as in AppendRequest
+	DeadlineMs   uint32   `protobuf:"varint,6,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`      // longest wait for the session token; 0: 1000 ms
+	// True: set a policy that picks winners although a consumer group gets the losers too.
+	GroupsCountLosers bool `protobuf:"varint,7,opt,name=groups_count_losers,json=groupsCountLosers,proto3" json:"groups_count_losers,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *SetPolicyRequest) Reset() {
@@ -542,6 +544,13 @@ func (x *SetPolicyRequest) GetDeadlineMs() uint32 {
 		return x.DeadlineMs
 	}
 	return 0
+}
+
+func (x *SetPolicyRequest) GetGroupsCountLosers() bool {
+	if x != nil {
+		return x.GroupsCountLosers
+	}
+	return false
 }
 
 type SetPolicyResponse struct {
@@ -1043,7 +1052,7 @@ const file_anabranch_v1_conflicts_proto_rawDesc = "" +
 	"deadlineMs\x12!\n" +
 	"\fheartbeat_ms\x18\t \x01(\rR\vheartbeatMs\x12#\n" +
 	"\rwith_breaches\x18\n" +
-	" \x01(\bR\fwithBreaches\"\xc0\x01\n" +
+	" \x01(\bR\fwithBreaches\"\xf0\x01\n" +
 	"\x10SetPolicyRequest\x12\x1a\n" +
 	"\bcategory\x18\x01 \x01(\tR\bcategory\x12\x16\n" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x18\n" +
@@ -1051,7 +1060,8 @@ const file_anabranch_v1_conflicts_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\rR\aversion\x12#\n" +
 	"\rsession_token\x18\x05 \x01(\fR\fsessionToken\x12\x1f\n" +
 	"\vdeadline_ms\x18\x06 \x01(\rR\n" +
-	"deadlineMs\"\xaf\x01\n" +
+	"deadlineMs\x12.\n" +
+	"\x13groups_count_losers\x18\a \x01(\bR\x11groupsCountLosers\"\xaf\x01\n" +
 	"\x11SetPolicyResponse\x12\x1a\n" +
 	"\bcategory\x18\x01 \x01(\tR\bcategory\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x1a\n" +

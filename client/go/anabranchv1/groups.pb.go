@@ -258,8 +258,10 @@ type CreateGroupRequest struct {
 	Start    *GroupStart            `protobuf:"bytes,3,opt,name=start,proto3" json:"start,omitempty"`
 	// Empty: the home of the group's category, or else the region that is asked.
 	// Name it if programs in several regions may create the group at once.
-	Home          string `protobuf:"bytes,4,opt,name=home,proto3" json:"home,omitempty"`
-	SessionToken  []byte `protobuf:"bytes,5,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	Home         string `protobuf:"bytes,4,opt,name=home,proto3" json:"home,omitempty"`
+	SessionToken []byte `protobuf:"bytes,5,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	// True: create the group although it gets the events that lose under a conflict policy.
+	CountLosers   bool `protobuf:"varint,6,opt,name=count_losers,json=countLosers,proto3" json:"count_losers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -327,6 +329,13 @@ func (x *CreateGroupRequest) GetSessionToken() []byte {
 		return x.SessionToken
 	}
 	return nil
+}
+
+func (x *CreateGroupRequest) GetCountLosers() bool {
+	if x != nil {
+		return x.CountLosers
+	}
+	return false
 }
 
 type ChangeGroupRequest struct {
@@ -2126,13 +2135,14 @@ const file_anabranch_v1_groups_proto_rawDesc = "" +
 	"\x03end\x18\x01 \x01(\v2\x1d.anabranch.v1.ReadRequest.EndH\x00R\x03end\x12\x19\n" +
 	"\aunix_ms\x18\x02 \x01(\x04H\x00R\x06unixMs\x12\x18\n" +
 	"\x06cursor\x18\x03 \x01(\fH\x00R\x06cursorB\x06\n" +
-	"\x04from\"\xcc\x01\n" +
+	"\x04from\"\xef\x01\n" +
 	"\x12CreateGroupRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x127\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1b.anabranch.v1.GroupSettingsR\bsettings\x12.\n" +
 	"\x05start\x18\x03 \x01(\v2\x18.anabranch.v1.GroupStartR\x05start\x12\x12\n" +
 	"\x04home\x18\x04 \x01(\tR\x04home\x12#\n" +
-	"\rsession_token\x18\x05 \x01(\fR\fsessionToken\"\x88\x04\n" +
+	"\rsession_token\x18\x05 \x01(\fR\fsessionToken\x12!\n" +
+	"\fcount_losers\x18\x06 \x01(\bR\vcountLosers\"\x88\x04\n" +
 	"\x12ChangeGroupRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x120\n" +
 	"\x05reset\x18\x02 \x01(\v2\x18.anabranch.v1.GroupStartH\x00R\x05reset\x12\x1d\n" +

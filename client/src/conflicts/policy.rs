@@ -98,6 +98,20 @@ impl Client {
         policy: &Policy,
         version: Option<u32>,
     ) -> Result<PolicySet, SetPolicyError> {
+        self.set_policy_with(category, policy, version, false).await
+    }
+
+    /// Does as [`set_policy`](Self::set_policy). With `groups_count_losers`, it accepts that consumer groups get the losers too.
+    ///
+    /// # Errors
+    /// As for `set_policy`.
+    pub async fn set_policy_with(
+        &self,
+        category: impl Into<String>,
+        policy: &Policy,
+        version: Option<u32>,
+        groups_count_losers: bool,
+    ) -> Result<PolicySet, SetPolicyError> {
         let regions = match policy {
             Policy::RegionPriority(regions) => regions.iter().map(ToString::to_string).collect(),
             _ => Vec::new(),
@@ -107,8 +121,15 @@ impl Client {
         let policy = policy.name().to_owned();
         let session_token = self.session().to_send();
         let deadline_ms = self.session_wait_ms();
-        let request =
-            v1::SetPolicyRequest { category, policy, regions, version, session_token, deadline_ms };
+        let request = v1::SetPolicyRequest {
+            category,
+            policy,
+            regions,
+            version,
+            session_token,
+            deadline_ms,
+            groups_count_losers,
+        };
         let ask = |channel| {
             let request = request.clone();
             async move { service(channel).set_policy(request).await }

@@ -115,7 +115,9 @@ export const cursorReadOptions = selecting(
 const start = { cursor: bytes, fromEnd: flag };
 export const followOptions = selecting(shape<FollowOptions>({ ...selection, ...start, withHealth: flag, withoutLosers: flag }));
 export const groupOptions = selecting(
-  shape<GroupOptions>({ category: text, regional: flag, timeoutMs: time, attempts: count, home: text, types: texts, ...start }),
+  shape<GroupOptions>({
+    category: text, regional: flag, timeoutMs: time, attempts: count, home: text, types: texts, ...start, countLosers: flag,
+  }),
 );
 const atOnce = is("a whole number from 1 to 500", (n) => Number.isInteger(n) && Number(n) >= 1 && Number(n) <= 500);
 export const consumeOptions = shape<ConsumeOptions>({ upcast: flag, atOnce });

@@ -257,8 +257,9 @@ export class Client {
   /** Creates a consumer group. Repeating it has no effect. */
   async createGroup(group: string, settings: GroupOptions = {}): Promise<void> {
     check.groupOptions("settings", settings);
-    const { types, home } = settings;
-    await this.calls.write(Groups.Create, { group, settings: { ...settings, filter: { types } }, start: startOf(settings), home });
+    const { types, home, countLosers } = settings;
+    const request = { group, settings: { ...settings, filter: { types } }, start: startOf(settings), home, countLosers };
+    await this.calls.write(Groups.Create, request);
   }
 
   /**

@@ -257,6 +257,8 @@ export interface GroupOptions {
   category?: string;
   /** True: each region hands out the events that were written there. */
   regional?: boolean;
+  /** True: accepts that the group gets the events that lose under a conflict policy. Otherwise such a group is refused. */
+  countLosers?: boolean;
   /** Time that a member has for an event. Default: 30 s. */
   timeoutMs?: number;
   /** Number of failures after which an event is parked. Default: 10. */

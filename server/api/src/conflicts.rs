@@ -270,6 +270,10 @@ impl Api {
         if !repeated {
             if shard.id() == ShardId(0) {
                 check_losers_chosen(shard, &category, &policy).await?;
+                let decided = known.is_some_and(|known| known.policy != Policy::KeepAll);
+                if policy != Policy::KeepAll && !decided && !request.get_ref().groups_count_losers {
+                    super::losers::check_no_group(shard, &category)?;
+                }
             }
             let declaration = Declaration { category, version, policy };
             let append = v1::AppendRequest { session_token, ..end.declaring(&declaration) };

@@ -29,6 +29,7 @@ use tonic::{Request, Response, Status};
 use super::Api;
 use super::append::within;
 use super::classes::region as region_name;
+use super::losers::check_group_gets_none;
 use super::page::page_size;
 use super::read::token_of;
 use super::refusal::of_read;
@@ -50,8 +51,14 @@ impl Groups for Api {
         request: Request<v1::CreateGroupRequest>,
     ) -> Result<Response<v1::GroupChanged>, Status> {
         let call = &self.call_of(&request);
-        let v1::CreateGroupRequest { group: name, settings, start, home, session_token } =
-            request.get_ref();
+        let v1::CreateGroupRequest {
+            group: name,
+            settings,
+            start,
+            home,
+            session_token,
+            count_losers,
+        } = request.get_ref();
         check_group("group", name).map_err(Failed::from)?;
         let settings = &self.group_settings(settings.clone().unwrap_or_default())?;
         check_member(&call.pass, settings)?;
@@ -65,6 +72,9 @@ impl Groups for Api {
             .region(|region| region.groups().named(name).is_err())
         {
             self.check_start(&call.pass, name, settings, start.as_ref()).await?;
+            if !count_losers {
+                check_group_gets_none(self.gateway.shards().first(), settings).await?;
+            }
         }
         let home =
             &if home.is_empty() { self.default_home(settings) } else { region_name("home", home)? };

@@ -31,6 +31,7 @@ mod includes;
 mod keda;
 mod lane;
 mod linearizable;
+mod losers;
 mod malformed;
 mod measured;
 mod metered;

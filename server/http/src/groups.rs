@@ -35,6 +35,7 @@ pub(crate) async fn create(mut call: Call) -> Answer {
         "regional",
         "timeout_ms",
         "attempts",
+        "count_losers",
     ];
     let mut body = body::read(&call.body)?.object(&names)?;
     let texts = |list: Field<'_>| list.list(FILTER_ENTRIES, Field::text);
@@ -57,6 +58,7 @@ pub(crate) async fn create(mut call: Call) -> Answer {
         settings: Some(settings),
         start: Some(v1::GroupStart { from }),
         home: body.or_default("home", Field::text)?,
+        count_losers: body.or_default("count_losers", Field::flag)?,
         session_token: call.session_token.clone(),
     };
     changed(call.ask("/anabranch.v1.Groups/Create", request.encode_to_vec()).await?)

@@ -412,6 +412,7 @@ class Client:
     async def create_group(
         self, group: str, *, category: str = "", regional: bool = False, timeout: float = 30, attempts: int = 10,
         home: str = "", types: Sequence[str] = (), cursor: bytes | None = None, from_end: bool = False,
+        count_losers: bool = False,
     ) -> None:
         """Creates a consumer group for a category, or else for all streams. Repeating it has no effect.
 
@@ -419,11 +420,12 @@ class Client:
         region hands out the events that were written there. Otherwise the region `home` hands out all events.
 
         With `types`, it has only such events. It begins after `cursor`, or else at the start, or the end with `from_end`.
+        Under a conflict policy that picks winners, it gets the losers too, and is refused without `count_losers`.
         """
         if category is None:
             raise TypeError("category is None; leave it out to select all streams")
         settings = {"category": category, "regional": regional, "timeout_ms": _ms(timeout), "attempts": attempts}
-        request = groups_pb2.CreateGroupRequest(group=group, settings=settings, home=home)
+        request = groups_pb2.CreateGroupRequest(group=group, settings=settings, home=home, count_losers=count_losers)
         request.settings.filter.types.extend(texts("types", types))
         if cursor:
             request.start.cursor = cursor

@@ -145,6 +145,9 @@ pub struct Create {
     /// Let each region deliver the events that were written there
     #[arg(long)]
     regional: bool,
+    /// Accept that the group gets the events that lose under a conflict policy
+    #[arg(long)]
+    count_losers: bool,
     /// Time that a consumer has to acknowledge an event, in seconds
     #[arg(long = "ack-timeout", value_name = "SECONDS")]
     #[arg(value_parser = super::times::seconds::<u32>, default_value_t = 30)]
@@ -284,6 +287,7 @@ async fn create(args: Create) -> Result<String> {
         .from(args.from.find(&client).await?)
         .home(args.home.unwrap_or_default())
         .regional(args.regional)
+        .count_losers(args.count_losers)
         .timeout(Duration::from_secs(args.settle_within.into()))
         .attempts(args.attempts);
     if let Some(category) = args.category {

@@ -326,3 +326,24 @@ async fn a_cached_state_follows_a_later_policy_and_only_real_conflicts_wait_for_
     at(&us, "conflicts policy seat last-writer-wins");
     assert_eq!(basis(&client, &cache).await, ["0", "2"]);
 }
+
+#[test]
+fn a_group_gets_losers_only_by_choice() {
+    let (_dir, eu) = one_region();
+    at(&eu, "conflicts policy se* first-writer-wins");
+    at(&eu, "conflicts policy sea keep-all");
+    for selection in ["--category seat", "--prefix seat-1", "--type Sold"] {
+        refused(&eu, &format!("groups create mail {selection}"), "--count-losers");
+    }
+    at(&eu, "groups create mail --category seat --count-losers");
+    assert!(at(&eu, "groups create mail --category seat").contains("already"));
+    at(&eu, "groups create ships --category sea");
+    at(&eu, "groups create carts --prefix cart-");
+
+    for name in ["cart", "ca*", "sea"] {
+        refused(&eu, &format!("conflicts policy {name} resolver"), "--groups-count-losers");
+    }
+    at(&eu, "conflicts policy shop resolver");
+    at(&eu, "conflicts policy cart resolver --groups-count-losers");
+    at(&eu, "conflicts policy cart last-writer-wins");
+}

@@ -16,7 +16,7 @@ use crate::commands::{Exit, WrongUsage};
 /// stay readable under every policy. A new policy also applies to conflicts that exist already.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Category: `cart` has the streams `cart-1` and `cart-2`
+    /// Category: `cart` has the streams `cart-1` and `cart-2`. A pattern ends in `*`
     category: Option<String>,
     /// Policy to set: keep-all, last-writer-wins, first-writer-wins, region-priority or resolver
     policy: Option<String>,
@@ -26,6 +26,9 @@ pub struct Args {
     /// Version of the policy; the highest version counts. Without it, the command uses the next version
     #[arg(long = "as-version", value_name = "N")]
     version: Option<u32>,
+    /// Set a policy that picks winners although a consumer group gets the losers too
+    #[arg(long)]
+    groups_count_losers: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -46,7 +49,10 @@ async fn set(args: Args, category: &str, policy: &str) -> Result<Exit> {
     let regions = regions.collect::<Result<_, _>>().map_err(|error| usage(error.to_string()))?;
     let policy = Policy::named(policy, regions).map_err(|error| usage(error.to_string()))?;
     let client = args.connect.client().await?;
-    let set = match client.set_policy(category, &policy, args.version).await {
+    let set = match client
+        .set_policy_with(category, &policy, args.version, args.groups_count_losers)
+        .await
+    {
         Ok(set) => set,
         Err(SetPolicyError::Refused(error)) => {
             return Err(explain(error).context("nothing was set"));

@@ -52,6 +52,11 @@ public final class GroupOptions {
         return new GroupOptions(request.toBuilder().setHome(region));
     }
 
+    /** Accepts that the group gets the events that lose under a conflict policy. Otherwise such a group is refused. */
+    public GroupOptions countLosers() {
+        return new GroupOptions(request.toBuilder().setCountLosers(true));
+    }
+
     /** Begins after a cursor. An empty cursor changes nothing. */
     public GroupOptions after(ByteString cursor) {
         return cursor.isEmpty() ? this : from(GroupStart.newBuilder().setCursor(cursor));
