@@ -29,7 +29,7 @@ use crate::world::seeds;
 const PAUSE: Duration = Duration::from_millis(400);
 /// Longest wait for a region.
 const PATIENCE: Duration = Duration::from_millis(1_500);
-const GROUP: &str = "billing";
+const GROUP: &str = "charging";
 
 /// One client of one region.
 struct Actor {
@@ -272,7 +272,7 @@ fn with_ids(client: &Client, rows: &[Payment]) -> Append {
 async fn invoice(client: &Client, member: &Member) -> Result<bool, ReadError> {
     for delivery in member.fetch(8).await? {
         let stream = delivery.event.stream.replacen(PAID, BILLED, 1);
-        let billed = event("Billed").payload(delivery.event.payload.clone());
+        let billed = event("Charged").payload(delivery.event.payload.clone());
         if client.append(stream, billed).done(&delivery).timeout(PATIENCE).await.is_err() {
             return Ok(false);
         }

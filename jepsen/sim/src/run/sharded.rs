@@ -335,7 +335,10 @@ impl Actor {
         for nth in 0..8 {
             let is_backwards = nth % 2 == 1;
             let (category, read) = match nth / 2 {
-                0 => (Some(ACCOUNTS), client.read_category(ACCOUNTS).order(Order::Global)),
+                0 => (
+                    Some(ACCOUNTS),
+                    client.read_category(ACCOUNTS).with_copies().order(Order::Global),
+                ),
                 1 => (Some(INVOICES), global().filter(Filter::new().types(["Billed"]))),
                 _ => (None, global()),
             };
