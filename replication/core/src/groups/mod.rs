@@ -245,11 +245,20 @@ impl Group {
         self.passed.contains(dot)
     }
 
-    /// Returns true if the group has passed another copy of the event, and has never tried this one.
+    /// Returns true if the group has passed another copy of the event, and not this one, which a replay may bring back.
     pub fn has_passed_twin(&self, twins: &Twins, dot: &Dot) -> bool {
         twins.of(&dot.origin, dot.seq).any(|twin| self.has_passed(&twin.dot))
-            && !self.failed.contains_key(dot)
+            && !self.has_passed(dot)
             && !planted::is(Bug::GroupGetsEveryCopy)
+    }
+
+    /// Returns receipts for the due attempts of the other copies of an event.
+    pub(crate) fn due_twins(&self, twins: &Twins, of: &Receipt) -> Vec<(Receipt, Outcome)> {
+        let due = twins.of(&of.dot.origin, of.dot.seq).filter_map(|twin| {
+            let attempt = self.attempt(&twin.dot)?;
+            Some((Receipt { dot: twin.dot.clone(), attempt, ..of.clone() }, Outcome::Done))
+        });
+        due.collect()
     }
 
     /// Returns the number of the attempt that is due for an event, from 1. `None` if it is settled.

@@ -58,7 +58,8 @@ impl Sequencer {
         if self.overlay.changing.contains_key(name) && !planted::is(Bug::SettlesDuringHandOver) {
             return Err(Refusal::too_many(format!("changes of group {name}"), RETRY_AFTER));
         }
-        Check { sequencer: self, region, name, event }.record(&record)?;
+        let has_output = submission.request.events.len() > 1;
+        Check { sequencer: self, region, name, event, has_output }.record(&record)?;
         self.check_all_here(region, submission, &event.stream)
     }
 
@@ -98,6 +99,8 @@ struct Check<'a> {
     region: &'a Region,
     name: &'a str,
     event: &'a Event,
+    /// True if other events are appended with it.
+    has_output: bool,
 }
 
 impl Check<'_> {
@@ -173,10 +176,21 @@ impl Check<'_> {
                 if !is_own || receipt.dot.seq > held {
                     return Err(refuse(Why::NotOwner, receipt));
                 }
+                if self.has_output && self.is_twin_settled(group, receipt) {
+                    return Err(refuse(Why::Settled, receipt));
+                }
             }
         }
         let repeated = self.sequencer.overlay.settling.first_repeated(settled);
         repeated.map_or(Ok(()), |receipt| Err(refuse(Why::Settled, receipt)))
+    }
+
+    /// Two homes hold the copies of a retry in different orders, so both copies can be out after a hand-over.
+    fn is_twin_settled(&self, group: &Group, receipt: &Receipt) -> bool {
+        let twins = self.region.twins();
+        let due = group.due_twins(twins, receipt);
+        group.has_passed_twin(twins, &receipt.dot)
+            || (!due.is_empty() && self.sequencer.overlay.settling.first_repeated(&due).is_some())
     }
 
     fn is_here(&self, home: &Home) -> Result<(), Refusal> {
