@@ -386,7 +386,8 @@ impl Run {
             let reports = &run.shared.lock().reports;
             workloads::of(&run.features).all(|workload| (workload.has_rested)(reports, &left))
         })?;
-        let rest = self.cluster.elapsed() + READING;
+        // A consumer waits longer than that before it reports a stalled group.
+        let rest = self.cluster.elapsed() + 2 * READING;
         self.until(rest, "all clients finish writing", |run| run.shared.lock().rested == clients)?;
         let mut rested = self.cluster.elapsed();
         let settle = rested + self.settings.patience;
