@@ -91,7 +91,7 @@ pub enum Verdict {
     /// The cursor of its condition is too far behind, or a deletion lies beyond it. Search the applied log, move the
     /// cursor, and submit it again with [`Finding::Guards`].
     Unsearched(Box<Submission>),
-    /// All its events have ids, and other requests have some of them. Compare those events in the log, and submit the rest.
+    /// Other requests have some of its ids, or may have. Compare those events in the log, and submit the rest.
     Overlaps(Box<Submission>),
 }
 
@@ -246,6 +246,10 @@ impl Sequencer {
                 }
                 verdict => verdict,
             };
+        }
+        // An import may have brought its first attempt since the search, and pushed it out of the memory again.
+        if submission.searched_to.is_some_and(|end| end < region.remembers_from()) {
+            return Verdict::Overlaps(Box::new(submission));
         }
         // This comes before homes, so an excluded region does not carry the append.
         let residents = match self.residents(region, &submission) {

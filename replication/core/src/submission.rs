@@ -40,6 +40,8 @@ pub struct Submission {
     pub first_sent: Option<Duration>,
     /// True if its expectations and its condition need to hold only in this region. They then need no home and no policy.
     pub regional_checks: bool,
+    /// Position before which this node's log has none of its ids, if a search has shown that.
+    pub searched_to: Option<u64>,
 }
 
 impl From<Event> for Submission {
@@ -53,7 +55,14 @@ impl From<Request> for Submission {
     /// Appends without conditions, as a first attempt.
     fn from(request: Request) -> Self {
         let expectations = Vec::new();
-        Self { request, expectations, condition: None, first_sent: None, regional_checks: false }
+        Self {
+            request,
+            expectations,
+            condition: None,
+            first_sent: None,
+            regional_checks: false,
+            searched_to: None,
+        }
     }
 }
 

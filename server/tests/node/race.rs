@@ -33,7 +33,7 @@ fn submission(
     let expectation = |expected| Expectation { stream: STREAM.into(), expected };
     let request = Request { producer, events: vec![event] };
     let expectations = expected.map(expectation).into_iter().collect();
-    Submission { request, expectations, condition: None, first_sent: None, regional_checks: false }
+    Submission { expectations, ..request.into() }
 }
 
 fn shards(nodes: &[Option<Node>]) -> Vec<Shard> {

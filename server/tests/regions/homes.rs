@@ -44,6 +44,7 @@ impl World {
                     condition: None,
                     first_sent: None,
                     regional_checks: true,
+                    searched_to: None,
                 },
                 1,
                 SOON,

@@ -122,6 +122,7 @@ async fn of_many_writers_that_expect_no_stream_one_succeeds() {
             condition: None,
             first_sent: None,
             regional_checks: false,
+            searched_to: None,
             request: anabranch_core::Request {
                 producer: None,
                 events: vec![event("name-x", &n.to_string())],

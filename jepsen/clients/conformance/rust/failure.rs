@@ -71,7 +71,7 @@ fn of_refusal(refusal: &Refusal) -> Json {
         Refusal::WrongRevision { found, .. } => {
             json!({ "error": "Conflict", "actual": found[0].actual })
         }
-        Refusal::Invalid(_) => json!({ "error": "Invalid" }),
+        Refusal::Invalid(_) | Refusal::NotNow(_) => json!({ "error": "Invalid" }),
         Refusal::Tombstoned { .. } => json!({ "error": "Refused", "reason": "tombstoned" }),
         Refusal::RightsShort { .. } => json!({ "error": "Refused", "reason": "rights_short" }),
         Refusal::HomeUnreachable { .. } => {

@@ -105,6 +105,7 @@ fn expectations_see_what_is_on_its_way() {
         condition: None,
         first_sent: None,
         regional_checks: false,
+        searched_to: None,
     };
     let batch = vec![create(), create()];
     let (ticketed, verdicts) = sequencer.sequence(NOW, &region, batch).unwrap();
@@ -158,6 +159,7 @@ fn every_expectation_that_fails_is_reported_and_only_those() {
             condition: None,
             first_sent: None,
             regional_checks: false,
+            searched_to: None,
         },
     );
     let wrong = |(expectation, actual)| WrongRevision { expectation, actual };
@@ -172,6 +174,7 @@ fn every_expectation_that_fails_is_reported_and_only_those() {
         condition: None,
         first_sent: None,
         regional_checks: false,
+        searched_to: None,
     };
     assert!(matches!(ask(&mut sequencer, &region, fine).1, Verdict::Sequenced { .. }));
 }
@@ -196,6 +199,7 @@ fn a_retry_joins_its_first_and_later_repeats_it() {
             condition: None,
             first_sent: None,
             regional_checks: false,
+            searched_to: None,
         };
         assert_eq!(ask(&mut sequencer, &region, retry).1, Verdict::Repeated(receipt));
     }
@@ -358,4 +362,22 @@ fn a_clock_behind_its_log_decides_nothing() {
     let (ticketed, _) =
         sequencer.sequence(NOW + 1, &region, vec![plain(request(&["s-1"]))]).unwrap();
     assert_eq!(region.apply(&ticketed.unwrap().command), Outcome::Accepted);
+}
+
+#[test]
+fn a_search_for_ids_is_repeated_if_a_later_request_is_forgotten() {
+    let mut region = born("eu");
+    region.remember_at_most(2_000);
+    let mut sequencer = leading(&region);
+    for id in 0..100 {
+        let batch = vec![plain(with_ids("s-1", &[id]))];
+        let Ticketed { command, ticket, .. } =
+            sequencer.sequence(NOW, &region, batch).unwrap().0.unwrap();
+        accept(&mut region, &command);
+        sequencer.applied(ticket);
+    }
+    let searched = |id, end| Submission { searched_to: Some(end), ..plain(with_ids("s-1", &[id])) };
+    assert!(matches!(ask(&mut sequencer, &region, searched(3, 2)).1, Verdict::Overlaps(_)));
+    let fresh = searched(200, region.position());
+    assert!(matches!(ask(&mut sequencer, &region, fresh).1, Verdict::Sequenced { .. }));
 }

@@ -85,6 +85,7 @@ impl World {
             condition: None,
             first_sent: None,
             regional_checks: false,
+            searched_to: None,
         }
     }
 

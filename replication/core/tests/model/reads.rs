@@ -67,6 +67,7 @@ impl World {
             condition: None,
             first_sent: None,
             regional_checks: false,
+            searched_to: None,
         })
     }
 

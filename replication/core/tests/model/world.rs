@@ -227,6 +227,7 @@ impl World {
             condition: None,
             first_sent: None,
             regional_checks: false,
+            searched_to: None,
         };
         if by_sequence || by_id {
             self.sent.push((self.now_ms, submission.clone()));

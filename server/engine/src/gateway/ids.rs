@@ -127,10 +127,12 @@ impl Rest {
     /// Returns false if the sequencer can decide alone. Never waits for the disk.
     fn may_be_stored(&mut self, state: &ShardState, began: Instant) -> bool {
         let mut ids = self.submission.request.ids().peekable();
-        if ids.peek().is_none()
-            || !state.region(Region::may_forget)
-            || planted::is(Bug::StoredIdNotSearched)
-        {
+        if ids.peek().is_none() || planted::is(Bug::StoredIdNotSearched) {
+            return false;
+        }
+        let (end, may_forget) = state.region(|region| (region.position(), region.may_forget()));
+        self.submission.searched_to = Some(if may_forget { end } else { 0 });
+        if !may_forget {
             return false;
         }
         let keys = Vec::from_iter(ids.map(|(stream, id)| RetryKey::of_id(stream, id)));
@@ -154,6 +156,7 @@ impl Rest {
 
     /// Leaves out the stored events. Refuses if one differs from the event that has its id. Waits for the disk.
     fn without_stored(mut self, state: &ShardState, began: Instant) -> Result<Self, AppendError> {
+        self.submission.searched_to = Some(state.region(Region::position));
         let request = &self.submission.request;
         match state.region(|region| known(region, request)) {
             Known::Fenced { epoch } => return Err(Refusal::Fenced { epoch }.into()),

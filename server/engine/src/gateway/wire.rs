@@ -40,6 +40,7 @@ pub fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
             condition,
             first_sent,
             regional_checks: message.regional_checks,
+            searched_to: None,
         },
         seen: read_token(message.session_token)?.context,
         seen_within: duration(message.session_deadline_ms.into()),
@@ -165,8 +166,14 @@ fn short_ms(duration: Option<Duration>) -> u32 {
 
 /// Writes an append. Payloads are not copied.
 pub(super) fn append(append: Append) -> v1::AppendRequest {
-    let Submission { request, expectations, condition, first_sent, regional_checks } =
-        append.submission;
+    let Submission {
+        request,
+        expectations,
+        condition,
+        first_sent,
+        regional_checks,
+        searched_to: _,
+    } = append.submission;
     let condition = condition.map(|condition| v1::Expectation::from(*condition));
     v1::AppendRequest {
         events: request.events.into_iter().map(Into::into).collect(),

@@ -137,6 +137,12 @@ async fn check_found(
         let times = stored.iter().filter(|one| is_same(one, found) || is_copy(one, found)).count();
         verdict.check(times <= 1, || format!("{kind} {dot} is {times} times in {stream}"));
         let is_accounted = stored.iter().any(|one| stands_for(one, found))
+            // Of the copies that a retry has written in several regions, one comes back.
+            || told.found.iter().any(|twin| {
+                (&twin.stream, &twin.payload) == (stream, &found.payload)
+                    && stands_for(twin, found)
+                    && stored.iter().any(|one| is_copy(one, twin))
+            })
             || left_out.contains(dot)
             || found.is_forgotten()
             || is_forgotten(found, streams)

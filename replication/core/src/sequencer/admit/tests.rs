@@ -50,6 +50,7 @@ impl Lone {
             condition: None,
             first_sent: None,
             regional_checks: false,
+            searched_to: None,
         })
     }
 
@@ -305,6 +306,7 @@ fn streams_of_different_homes_are_not_appended_to_at_once() {
         condition: None,
         first_sent: None,
         regional_checks: false,
+        searched_to: None,
     });
     assert_eq!(verdict, pair(("account-1", "eu"), ("account-2", "us")));
 }
