@@ -285,7 +285,7 @@ async fn each_verb_is_enough_for_its_work() {
         ("declare", "homes declare orders eu"),
         ("declare", "conflicts policy orders last-writer-wins"),
         ("append", "append orders-1 Placed --expect none"),
-        ("consume", "groups create billing --category orders"),
+        ("consume", "groups create billing --category orders --count-losers"),
         ("consume", "groups consume billing --limit 1"),
         ("operate", "groups describe billing"),
         ("delete", "retention set --category orders --max-events 5"),
