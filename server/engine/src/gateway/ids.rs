@@ -228,7 +228,8 @@ fn find(state: &ShardState, request: &Request) -> Result<Found, StoreError> {
     }
     let (end, may_forget) = state.region(|region| (region.position(), region.may_forget()));
     for (stream, id) in request.ids().filter(|_| may_forget) {
-        places.extend(store.places_of_key(stream, RetryKey::of_id(stream, id), 0..end)?);
+        let on_disk = store.archived_end()..end;
+        places.extend(store.places_of_key(stream, RetryKey::of_id(stream, id), on_disk)?);
     }
     let mut events = vec![None; request.events.len()];
     store.visit_bundles(places, |slice| {

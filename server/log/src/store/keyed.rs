@@ -67,7 +67,7 @@ impl Store {
     }
 
     /// Returns runs of `positions` that may have the event of a stream with this key. **They may hold other events instead**:
-    /// compare when reading. Never asks the archive.
+    /// compare when reading. Asks the archive if it has some of `positions`.
     ///
     /// # Errors
     /// [`StoreError`] if the index cannot be read.
@@ -75,21 +75,25 @@ impl Store {
         &self,
         stream: &str,
         key: RetryKey,
-        mut positions: Range<u64>,
+        positions: Range<u64>,
     ) -> Result<Vec<Range<u64>>, StoreError> {
         let filter = &self.shared.key_filter;
         filter.is_wanted.store(true, Ordering::Relaxed);
         let bits = filter.bits.read();
         let ruled_out = if bits.may_have(key) { 0 } else { bits.end };
         drop(bits);
-        positions.start = positions.start.max(ruled_out).max(self.archived_end());
+        // The filter does not know the archive.
+        let archived = positions.start..positions.end.min(self.archived_end());
+        let local = positions.start.max(ruled_out).max(archived.end)..positions.end;
         let mut runs = Vec::new();
-        while !positions.is_empty() {
-            // The stream narrows the search where an index file has no keys.
-            let all_of: [&[_]; 2] = [&[Wanted::Key(key)], &[Wanted::Stream(stream)]];
-            let found = self.candidates(&all_of, positions, Direction::Forward, RUNS)?;
-            runs.extend(found.runs);
-            positions = found.rest;
+        for mut positions in [archived, local] {
+            while !positions.is_empty() {
+                // The stream narrows the search where an index file has no keys.
+                let all_of: [&[_]; 2] = [&[Wanted::Key(key)], &[Wanted::Stream(stream)]];
+                let found = self.candidates(&all_of, positions, Direction::Forward, RUNS)?;
+                runs.extend(found.runs);
+                positions = found.rest;
+            }
         }
         Ok(runs)
     }
