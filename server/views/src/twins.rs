@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use anabranch_core::aggregate::identity;
+use anabranch_core::aggregate::{self, identity};
 use anabranch_core::event::RequestRef;
 use anabranch_core::retention::is_marker;
 use anabranch_core::twins::Twin;
-use anabranch_core::{Bundle, Command, Context, Dot, EventRef, Region};
+use anabranch_core::{Bundle, Command, Context, Dot, EventRef, Region, rights};
 use anabranch_log::store::{Store, StoreError};
 
 use crate::read::{Snapshot, first_uncovered};
@@ -125,7 +125,10 @@ fn twin(bundle: &Bundle, start: u64, event: &EventRef<'_>) -> Twin {
 
 /// Returns true unless the events differ in something that all regions can compare. A key may have been used for two events.
 fn is_same(one: &EventRef<'_>, other: &EventRef<'_>) -> bool {
-    let is_opaque = one.subject().is_some() || one.is_resident() || other.is_resident();
+    // Each region finds its own places in lists, and divides rights in its own way.
+    let has_operations = [aggregate::EVENT_TYPE, rights::EVENT_TYPE].contains(&one.kind);
+    let is_opaque =
+        has_operations || one.subject().is_some() || one.is_resident() || other.is_resident();
     one.is_stub()
         || other.is_stub()
         || (one.kind == other.kind
@@ -142,6 +145,18 @@ mod tests {
 
     fn paid(id: u8, bytes: usize) -> Vec<Vec<Event>> {
         vec![vec![Event { id: Some(EventId([id; 16])), ..event("pay-1", "Paid", bytes) }]]
+    }
+
+    #[test]
+    fn the_operations_of_a_retry_may_differ() {
+        let [eu, us] = ["eu", "us"].map(|region| Site::new(region, &["eu", "us"], 4));
+        eu.finalize();
+        for (site, bytes) in [(&eu, 5), (&us, 6)] {
+            let sent = event("list-1", anabranch_core::aggregate::EVENT_TYPE, bytes);
+            site.append(1, vec![vec![Event { id: Some(EventId([1; 16])), ..sent }]]);
+        }
+        eu.import(&us, 10);
+        assert!(eu.state.region(|region| region.twins().shown_end("list-1", 2) == 1));
     }
 
     #[test]
