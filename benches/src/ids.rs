@@ -42,7 +42,7 @@ struct Node {
 /// A node does not start, or an append fails.
 pub async fn run(args: &IdsArgs) -> anyhow::Result<()> {
     let folders = [scratch(None)?, scratch(None)?];
-    let first_port = Launch::default().first_port + 100;
+    let first_port = Launch::default().first_port + 1_000;
     let other = Launch { binary: Some(args.beside.clone()), first_port, ..Launch::default() };
     let mut nodes = Vec::new();
     for (folder, launch) in folders.iter().zip([Launch::default(), other]) {
