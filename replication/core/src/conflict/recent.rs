@@ -1,6 +1,7 @@
 //! Recent events of a stream, which later events may be concurrent with.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 
 use super::run::Run;
 use crate::codec::{DecodeError, Put, Reader};
@@ -27,7 +28,7 @@ struct Tail {
     parts: VecDeque<Part>,
 }
 
-/// Events of one bundle in the stream.
+/// Events of one bundle in the stream, or of several that were joined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Part {
     first: Seq,
@@ -94,18 +95,40 @@ impl Recent {
         });
     }
 
-    /// Drops the oldest events until those of at most `max` bundles are left. Returns the number of
-    /// bundles whose events were dropped. Later conflicts with these are not found.
-    pub fn shorten(&mut self, max: usize) -> usize {
-        let mut forgotten = 0;
-        while self.parts() > max {
-            let oldest = |tail: &&mut Tail| tail.parts.front().map_or(u64::MAX, |p| p.position);
-            let Some(tail) = self.tails.values_mut().min_by_key(oldest) else { break };
-            tail.parts.pop_front();
-            forgotten += 1;
+    /// Halves the memory, by joining neighbouring bundles. Before each later [`feed`](Self::feed), the caller must
+    /// [`split`](Self::split) the ranges that its context [`divides`](Self::divides).
+    pub fn coarsen(&mut self) {
+        for tail in self.tails.values_mut() {
+            // The newest bundle stays alone, because runs end with its stamp.
+            let newest = tail.parts.pop_back();
+            let pairs = tail.parts.make_contiguous().chunks(2);
+            let joined = pairs.map(|pair| Part { last: pair[pair.len() - 1].last, ..pair[0] });
+            tail.parts = joined.chain(newest).collect();
         }
-        self.tails.retain(|_, tail| !tail.parts.is_empty());
-        forgotten
+    }
+
+    /// Returns the joined bundles of which `context` holds only some, as their origin and their numbers.
+    pub fn divides(&self, context: &Context) -> Vec<(Origin, RangeInclusive<Seq>)> {
+        let divided = self.tails.iter().filter_map(|(origin, tail)| {
+            let held = context.seq(origin);
+            let part = tail.parts.get(tail.first_beyond(held)).filter(|part| part.first <= held)?;
+            Some((origin.clone(), part.first..=part.last))
+        });
+        divided.collect()
+    }
+
+    /// Separates the last events of such a range, which are `rest`, from those up to `held`.
+    pub fn split(&mut self, origin: &Origin, held: Seq, rest: Option<Run>) {
+        let Some(tail) = self.tails.get_mut(origin) else { return };
+        let at = tail.first_beyond(held);
+        let end = tail.parts.get(at + 1).map_or(tail.fed, |next| next.before);
+        let whole = tail.parts[at];
+        assert!(whole.first <= held, "{held} does not divide {whole:?}");
+        tail.parts[at].last = held;
+        let Some(rest) = rest else { return };
+        let before = end.saturating_sub(rest.events);
+        tail.parts
+            .insert(at + 1, Part { first: rest.first, before, stamp: rest.first_stamp, ..whole });
     }
 
     /// Returns the place of the oldest event kept, in the order that is walked.
@@ -156,10 +179,13 @@ impl Recent {
 }
 
 impl Tail {
+    fn first_beyond(&self, held: Seq) -> usize {
+        self.parts.partition_point(|part| part.last <= held)
+    }
+
     /// Returns the events after `held`.
     fn beyond(&self, origin: &Origin, held: Seq) -> Option<Run> {
-        let at = self.parts.partition_point(|part| part.last <= held);
-        let first = self.parts.get(at)?;
+        let first = self.parts.get(self.first_beyond(held))?;
         let last = self.parts.back()?;
         Some(Run {
             origin: origin.clone(),

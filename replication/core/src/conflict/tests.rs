@@ -260,8 +260,6 @@ fn recent_events_and_conflicts_are_read_back() {
     let mut out = Vec::new();
     recent.encode(&mut out);
     assert_eq!(Recent::decode(&mut Reader::new(out.into())), Ok(recent.clone()));
-    assert_eq!(recent.shorten(1), 1);
-    assert_eq!(recent.oldest(), Some(7), "the oldest goes first");
     let conflict = Conflict { stream: "a-1".into(), events, against };
     let mut out = Vec::new();
     conflict.encode(&mut out);

@@ -24,7 +24,7 @@ use futures_util::future::BoxFuture;
 
 use super::found::Found;
 use super::notes::Notes;
-use super::recents::Recents;
+use super::recents::{Recents, refine};
 use super::rewind::Rewind;
 use super::rows::{Keys, Row};
 use super::way::Way;
@@ -275,8 +275,9 @@ impl<V: View> Follower<V> {
             };
             let (against, oldest) =
                 self.recents.with(&*self.share, &self.keys, stream, stable, |recent| {
-                    (recent.feed(&run, position, context), recent.oldest())
-                })?;
+                    refine(recent, self.view.store(), stream, context)
+                        .map(|()| (recent.feed(&run, position, context), recent.oldest()))
+                })??;
             if is_new && !against.is_empty() {
                 let before = self.walked.clone();
                 let oldest = oldest.unwrap_or(position);

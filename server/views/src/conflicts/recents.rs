@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::Context;
 use anabranch_core::codec::Reader;
-use anabranch_core::conflict::Recent;
+use anabranch_core::conflict::{RESOLVED, Recent, Run};
+use anabranch_core::{Context, Dot};
 use anabranch_log::derived::states::{Change, StateError, States};
+use anabranch_log::store::{Store, StoreError};
 use bytes::Bytes;
 
 use super::rows::Keys;
@@ -14,8 +15,8 @@ use crate::budget::{Budget, Part};
 
 /// Most bytes of memory for all streams.
 const MEMORY_MAX: usize = if cfg!(test) { 1024 } else { 32 * 1024 * 1024 };
-/// Largest number of bundles that are kept of one stream. Beyond it, the oldest are forgotten.
-const PARTS_MAX: usize = if cfg!(test) { 1000 } else { 500_000 };
+/// Largest number of bundles that are kept apart in one stream. Beyond it, neighbours are joined.
+const PARTS_MAX: usize = if cfg!(test) { 8 } else { 500_000 };
 /// Streams and bytes in one write to disk.
 const WRITE_STREAMS: usize = 1000;
 const WRITE_BYTES: usize = 16 * 1024 * 1024;
@@ -64,13 +65,7 @@ impl Recents {
         held.recent.prune(stable);
         let fed = feed(&mut held.recent);
         if held.recent.parts() > PARTS_MAX {
-            // Many are forgotten at a time, because each time all of them have to be counted.
-            let forgotten = held.recent.shorten(PARTS_MAX - PARTS_MAX / 16);
-            tracing::error!(
-                stream,
-                forgotten,
-                "a stream has too many events that some region has not seen; conflicts with the oldest of them are no longer found"
-            );
+            held.recent.coarsen();
         }
         let bytes = HELD_BYTES + stream.len() + held.recent.memory();
         self.bytes = self.bytes + bytes - held.bytes;
@@ -151,4 +146,36 @@ impl Recents {
         }
         states.write(&changes)
     }
+}
+
+/// Makes joined bundles end where `context` does, by reading them from the log.
+pub(super) fn refine(
+    recent: &mut Recent,
+    store: &Store,
+    stream: &str,
+    context: &Context,
+) -> Result<(), StoreError> {
+    for (origin, joined) in recent.divides(context) {
+        let held = context.seq(&origin);
+        let mut rest: Option<Run> = None;
+        let mut next = held.next();
+        while joined.contains(&next)
+            && let Some(slice) = store.read_origin(&origin, next, 1)?.pop()
+        {
+            let bundle = slice.bundle();
+            let requests = if bundle.is_gap() { Vec::new() } else { bundle.look() };
+            let events = requests.iter().flat_map(|request| &request.events);
+            for event in events.filter(|one| one.stream == stream && one.kind != RESOLVED) {
+                let one = Run::of(&Dot { origin: origin.clone(), seq: event.seq }, bundle.stamp());
+                match &mut rest {
+                    _ if event.seq <= held => {}
+                    Some(rest) => rest.extend(&one),
+                    None => rest = Some(one),
+                }
+            }
+            next = bundle.last().next();
+        }
+        recent.split(&origin, held, rest);
+    }
+    Ok(())
 }

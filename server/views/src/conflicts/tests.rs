@@ -445,6 +445,23 @@ async fn events_are_read_with_the_events_they_are_concurrent_with() {
 }
 
 #[tokio::test]
+async fn all_pairs_are_found_however_much_the_other_regions_have_missed() {
+    let [eu, us, asia] = ["eu", "us", "asia"].map(|region| Site::new(region, &REGIONS, 8));
+    let write = |site: &Site, ms| site.append(ms, vec![vec![event("cart-1", "E", 1); 2]]);
+    (10..110).for_each(|ms| write(&eu, ms));
+    write(&asia, 200);
+    for ms in 200..204 {
+        us.import(&eu, 13);
+        write(&us, ms);
+    }
+    [&us, &asia].into_iter().for_each(|other| eu.import(other, 99));
+    let mut kept = Kept::new(&eu);
+    kept.follow();
+    let found = told(&known(&eu), &kept.all(ReadOrder::Regional).await, false);
+    assert!(found == by_definition(&known(&eu)), "only {} pairs", found.len());
+}
+
+#[tokio::test]
 async fn a_rival_is_found_behind_any_number_of_other_conflicts() {
     let [eu, us, asia] = ["eu", "us", "asia"].map(|region| Site::new(region, &REGIONS, 8));
     let write = |site: &Site, ms| site.append(ms, vec![vec![event("cart-1", "E", 1)]]);
