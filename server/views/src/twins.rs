@@ -5,9 +5,10 @@ use std::ops::Range;
 
 use anabranch_core::aggregate::{self, identity};
 use anabranch_core::event::RequestRef;
+use anabranch_core::json::Json;
 use anabranch_core::retention::is_marker;
 use anabranch_core::twins::Twin;
-use anabranch_core::{Bundle, Command, Context, Dot, EventRef, Region, rights};
+use anabranch_core::{Bundle, Command, Context, Dot, EventRef, Region};
 use anabranch_log::store::{Store, StoreError};
 
 use crate::read::{Snapshot, first_uncovered};
@@ -126,15 +127,22 @@ fn twin(bundle: &Bundle, start: u64, event: &EventRef<'_>) -> Twin {
 /// Returns true unless the events differ in something that all regions can compare. A key may have been used for two events.
 fn is_same(one: &EventRef<'_>, other: &EventRef<'_>) -> bool {
     // Each region finds its own places in lists, and divides rights in its own way.
-    let has_operations = [aggregate::EVENT_TYPE, rights::EVENT_TYPE].contains(&one.kind);
-    let is_opaque =
-        has_operations || one.subject().is_some() || one.is_resident() || other.is_resident();
+    let is_opaque = aggregate::has_operations(one.kind)
+        || one.subject().is_some()
+        || one.is_resident()
+        || other.is_resident();
     one.is_stub()
         || other.is_stub()
         || (one.kind == other.kind
             && one.tags().eq(other.tags())
             && one.named_subject() == other.named_subject()
-            && (is_opaque || one.payload == other.payload))
+            && (is_opaque || is_same_payload(one.payload, other.payload)))
+}
+
+/// Another process may write the same JSON in another order.
+fn is_same_payload(one: &[u8], other: &[u8]) -> bool {
+    let json = |payload| Json::from_slice(payload).ok();
+    one == other || json(one).is_some_and(|one| Some(one) == json(other))
 }
 
 #[cfg(test)]
@@ -157,6 +165,20 @@ mod tests {
         }
         eu.import(&us, 10);
         assert!(eu.state.region(|region| region.twins().shown_end("list-1", 2) == 1));
+    }
+
+    #[test]
+    fn json_is_compared_by_value() {
+        for (retried, shown) in [(r#"{ "b": 2.0, "a": 1 }"#, 1), (r#"{"a":1,"b":3}"#, 2)] {
+            let [eu, us] = ["eu", "us"].map(|region| Site::new(region, &["eu", "us"], 4));
+            eu.finalize();
+            for (site, json) in [(&eu, r#"{"a":1,"b":2}"#), (&us, retried)] {
+                let sent = Event { payload: json.into(), ..paid(1, 0).concat().remove(0) };
+                site.append(1, vec![vec![sent]]);
+            }
+            eu.import(&us, 10);
+            assert_eq!(eu.state.region(|region| region.twins().shown_end("pay-1", 2)), shown);
+        }
     }
 
     #[test]

@@ -165,6 +165,11 @@ pub fn identity(
     xxhash_rust::xxh3::xxh3_128(&bytes)
 }
 
+/// Returns true if the payload of events of this type is a list of operations.
+pub fn has_operations(kind: &str) -> bool {
+    kind == EVENT_TYPE || kind == crate::rights::EVENT_TYPE
+}
+
 /// Reason why a statement or operation of an event was left out. It is the same in every region.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadEvent {

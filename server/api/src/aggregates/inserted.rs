@@ -1,8 +1,8 @@
 //! The ids of the list elements that an append inserts.
 
-use anabranch_core::aggregate::{EVENT_TYPE, Operations, identity};
+use anabranch_core::aggregate::{Operations, has_operations, identity};
 use anabranch_core::event::{ProducerTag, Request};
-use anabranch_core::{Dot, EventId, rights};
+use anabranch_core::{Dot, EventId};
 use bytes::Bytes;
 
 /// Events of an append that may insert elements.
@@ -16,7 +16,7 @@ impl Insertions {
     pub(crate) fn of(request: &Request) -> Self {
         let events = (0..).zip(&request.events).filter(|(_, event)| {
             // The search spares the other operations a second parse.
-            [EVENT_TYPE, rights::EVENT_TYPE].contains(&&*event.kind)
+            has_operations(&event.kind)
                 && event.payload.windows(INSERT.len()).any(|part| part == INSERT)
         });
         let events = events.map(|(nth, event)| (nth, event.id, event.payload.clone())).collect();

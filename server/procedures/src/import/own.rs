@@ -324,7 +324,7 @@ pub fn written(entry: &Entry) -> Option<(Stamp, Dot)> {
 
 /// Returns the operations of an event that has some.
 pub fn operations(entry: &Entry) -> Option<Operations> {
-    let has_some = [aggregate::EVENT_TYPE, rights::EVENT_TYPE].contains(&entry.kind.as_str());
+    let has_some = aggregate::has_operations(&entry.kind);
     has_some.then(|| Operations::from_json(&entry.payload).ok())?
 }
 
