@@ -36,6 +36,7 @@ pub struct Group {
     client: Client,
     name: String,
     upcast: bool,
+    with_identities: bool,
 }
 
 /// Number of Kafka's groups on a page. The node reads its log for each.
@@ -44,7 +45,7 @@ const KAFKA_PAGE: u32 = 100;
 impl Client {
     /// Returns the consumer group with this name. Sends nothing yet.
     pub fn group(&self, name: impl Into<String>) -> Group {
-        Group { client: self.clone(), name: name.into(), upcast: false }
+        Group { client: self.clone(), name: name.into(), upcast: false, with_identities: false }
     }
 
     /// Saves a cursor under a name, for all regions. It replaces an earlier one of that name.
@@ -133,6 +134,12 @@ impl Group {
     /// Lets the members of this handle get old events in their newest form, by the upcasters of their schema.
     pub fn upcast(self, upcast: bool) -> Self {
         Self { upcast, ..self }
+    }
+
+    /// Lets the members of this handle get [`Delivery::identity`].
+    #[doc(hidden)]
+    pub fn with_identities(self) -> Self {
+        Self { with_identities: true, ..self }
     }
 
     /// Creates the group, for all events from the first one on. Does nothing if it exists with the same settings.

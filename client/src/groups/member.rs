@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anabranch_core::Dot;
 use anabranch_core::groups::{GroupRefused, Receipt};
+use anabranch_core::{Dot, EventId};
 use anabranch_proto::convert::required;
 use anabranch_proto::v1;
 use anabranch_proto::v1::fetch_request::Postponed;
@@ -33,6 +33,9 @@ pub struct Delivery {
     pub timeout: Duration,
     /// Right to settle the event.
     pub receipt: Bytes,
+    /// Value that the event shares with its retry in another region.
+    #[doc(hidden)]
+    pub identity: Option<EventId>,
     pub(crate) group: Arc<str>,
 }
 
@@ -98,12 +101,20 @@ impl Member {
         let receipts = answer.deliveries.iter().map(|one| one.receipt.clone()).collect();
         let deliveries = answer.deliveries.into_iter().zip(Receipt::decode_all(receipts)?);
         let deliveries =
-            deliveries.map(|(v1::Delivery { event, receipt, attempt, stored }, read)| {
+            deliveries.map(|(v1::Delivery { event, receipt, attempt, stored, identity }, read)| {
                 let event = match stored {
                     Some(stored) => of_stored(read.dot, &stored)?,
                     None => (*required("event", event)?).try_into()?,
                 };
-                Ok(Delivery { event, attempt, timeout, receipt, group: Arc::clone(&group) })
+                let identity = identity[..].try_into().ok().map(EventId);
+                Ok(Delivery {
+                    event,
+                    attempt,
+                    timeout,
+                    receipt,
+                    identity,
+                    group: Arc::clone(&group),
+                })
             });
         let mut deliveries = deliveries.collect::<Result<Vec<_>, ReadError>>()?;
         let mut held = self.held.lock();
@@ -167,6 +178,7 @@ impl Member {
                 held: held.iter().cloned().collect(),
                 postponed,
                 upcast: self.group.upcast,
+                with_identities: self.group.with_identities,
                 session_token: client.session().to_send(),
                 ..wanted.clone()
             };

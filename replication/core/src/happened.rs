@@ -11,7 +11,8 @@ pub const REGION_KEY: &str = "$region";
 pub const ORIGIN_KEY: &str = "$origin";
 /// Metadata key for the dot that a recovered event had in its sealed region.
 pub const RECOVERED_KEY: &str = "recovered-from";
-/// Metadata key for the old and the new id of a recovered event, if they differ. A space separates them.
+/// Metadata key for the old id, the new id and the first identity of a recovered event whose id no client has chosen.
+/// Spaces separate them.
 pub const RENAMED_KEY: &str = "recovered-ids";
 
 /// Metadata keys that a recovery adds to an event. They do not count against its limits.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::groups::{HELD_MAX, POSTPONED_MAX, Receipt, Request};
-use anabranch_core::{Dot, Refusal, RegionName, SessionToken};
+use anabranch_core::{Dot, Refusal, Region, RegionName, SessionToken};
 use anabranch_engine::gateway::forward::passed_on;
 use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
 use anabranch_engine::gateway::validate::at_most;
@@ -96,7 +96,7 @@ impl Api {
             .await?;
         request.shard = shard.id().0.into();
         request.returned.clear();
-        let v1::FetchRequest { upcast, member, number, .. } = request;
+        let v1::FetchRequest { upcast, member, number, with_identities, .. } = request;
         let takes_stored = request.stored && !upcast;
         let group = request.group.clone();
         let (mut answer, receipts) = self.claim_there(&pass, shard, request).await?;
@@ -115,8 +115,16 @@ impl Api {
         } else {
             Target::Category(settings.category.clone())
         };
+        // Targets of webhooks hold ids that older releases have made without identities.
+        let identifies = with_identities
+            && self
+                .gateway
+                .shards()
+                .iter()
+                .any(|any| any.state().region(Region::began_with_safe_defaults));
+        let pass_of_fill = Arc::clone(&pass);
         let filling =
-            Filling { state, settings, pass: Arc::clone(&pass), takes_stored, if_withheld };
+            Filling { state, settings, pass: pass_of_fill, takes_stored, identifies, if_withheld };
         let Filled { deliveries, deleted, returned, withheld } =
             filling.of(receipts, std::mem::take(&mut answer.deliveries)).await?;
         if self.gateway.renew(&mut pass).map_err(refusal_status)? {
@@ -209,6 +217,7 @@ impl Api {
             postponed,
             upcast: _,
             stored: _,
+            with_identities: _,
         } = request;
         let until = Instant::now() + if at_once { Duration::ZERO } else { WAIT };
         let credits = credits as usize;
@@ -256,6 +265,7 @@ impl Api {
         let delivery = |(receipt, one): (_, &Receipt)| v1::Delivery {
             event: None,
             stored: None,
+            identity: Default::default(),
             receipt,
             attempt: one.attempt,
         };

@@ -26,7 +26,11 @@ pub struct Failure {
 /// Receiver of events.
 pub trait Target {
     /// Posts an event, and waits at most `within` for the answer.
-    fn post(&self, event: &Event, within: Duration) -> impl Future<Output = Result<(), Failure>>;
+    fn post(
+        &self,
+        delivery: &Delivery,
+        within: Duration,
+    ) -> impl Future<Output = Result<(), Failure>>;
 }
 
 /// Change that an operator should hear of.
@@ -134,6 +138,7 @@ impl<T: Target> Webhook<T> {
             is_gone: false,
         });
         let (began, gone) = (Instant::now(), Notify::new());
+        let group = group.with_identities();
         Ok(Self { client, group, named, target, at_once, began, state, gone })
     }
 
@@ -197,7 +202,7 @@ impl<T: Target> Webhook<T> {
             Err(delay) => return Outcome::Postpone(delay),
         };
         // The rest of the time is for the settlement.
-        let failure = self.target.post(event, *timeout / 2).await.err();
+        let failure = self.target.post(delivery, *timeout / 2).await.err();
         let State { backoff, problems, last_reason, health, is_gone, .. } = &mut *self.state.lock();
         let was_outage = backoff.is_outage();
         let answer = failure.as_ref().map_or(Ok(()), |failure| Err(failure.cause));

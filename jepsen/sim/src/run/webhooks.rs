@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use anabranch_client::{Client, Event, Filter, Group, event};
+use anabranch_client::{Client, Delivery, Filter, Group, event};
 use anabranch_history::checks::webhooks::{ANSWERED, BAD, GOOD, HOOKED, Hook, LIMITED};
 use anabranch_procedures::webhook::{Cause, Failure, Target, Webhook};
 use anabranch_workload::{Sites, Wanted};
@@ -49,7 +49,7 @@ impl Site {
 }
 
 impl Target for Site {
-    async fn post(&self, event: &Event, _: Duration) -> Result<(), Failure> {
+    async fn post(&self, Delivery { event, .. }: &Delivery, _: Duration) -> Result<(), Failure> {
         sleep(Duration::from_millis(20)).await;
         let cause = match &*event.kind {
             _ if self.outage.contains(&Instant::now()) => {

@@ -16,6 +16,12 @@ impl Region {
         self.format.max(self.born_with()) >= Format::SAFE_DEFAULTS
     }
 
+    /// Returns true if no release before [`Format::SAFE_DEFAULTS`] has handed out events of this installation.
+    pub fn began_with_safe_defaults(&self) -> bool {
+        let mut lives = self.frontier().iter().map(|(life, _)| life);
+        lives.any(|life| life.incarnation.founded_with() >= Format::SAFE_DEFAULTS)
+    }
+
     fn born_with(&self) -> Format {
         self.identity.as_ref().map_or(Format::BASE, |identity| identity.born.founded_with())
     }

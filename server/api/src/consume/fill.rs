@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anabranch_base::env::blocking;
 use anabranch_core::Dot;
+use anabranch_core::aggregate::identity;
 use anabranch_core::groups::{ANSWER_BYTES, Outcome, Receipt, Settings};
 use anabranch_core::refusal::Withheld;
 use anabranch_engine::gateway::Pass;
@@ -60,6 +61,7 @@ pub(super) struct Filling {
     pub(super) settings: Settings,
     pub(super) pass: Arc<Pass>,
     pub(super) takes_stored: bool,
+    pub(super) identifies: bool,
     pub(super) if_withheld: IfWithheld,
 }
 
@@ -82,7 +84,7 @@ impl Filling {
         receipts: &[Receipt],
         mut deliveries: Vec<v1::Delivery>,
     ) -> Result<Filled, Status> {
-        let Self { state, settings, pass, takes_stored, if_withheld } = self;
+        let Self { state, settings, pass, takes_stored, identifies, if_withheld } = self;
         let mut deleted = Vec::new();
         // Without a copy, each small event would keep its whole bundle in memory.
         let mut copies = BytesMut::new();
@@ -97,47 +99,54 @@ impl Filling {
         let mut resident_bytes = 0;
         let mut withheld = None;
         let mut end = deliveries.len();
-        let visited = visit(state.store(), at_hand, dots(receipts), |nth, source, event| {
-            if resident_bytes >= ANSWER_BYTES {
-                return Err(Stop::Full);
-            }
-            missing[nth] = None;
-            let bundle = source.bundle();
-            let payload = if settings.has(event.stream) {
-                leased(state, pass, bundle, event).map_err(Stop::Failed)?
-            } else {
-                None
-            };
-            let Some(payload) = payload else {
-                deleted.push((receipts[nth].clone(), Outcome::Done));
-                return Ok(());
-            };
-            if let (Plain::Withheld(holders), IfWithheld::Refuse) = (&payload, if_withheld) {
-                if nth < end {
-                    end = nth;
-                    withheld = Some(Withheld {
-                        stream: event.stream.to_owned(),
-                        holders: state.region(|region| region.holders_to_ask(holders)),
-                    });
+        let visited =
+            visit(state.store(), at_hand, dots(receipts), |nth, source, request, event| {
+                if resident_bytes >= ANSWER_BYTES {
+                    return Err(Stop::Full);
                 }
-                return Ok(());
-            }
-            let (position, revision) = source.numbers(event);
-            // Clients cannot decode the label of a resident event.
-            if event.is_resident() {
-                resident_bytes += event.payload.len();
-            } else if *takes_stored && matches!(payload, Plain::AsStored) {
-                let (event, stamp) = (copy(event.encoded), bundle.stamp().0);
-                deliveries[nth].stored = Some(Stored { event, stamp, revision, position });
-                return Ok(());
-            }
-            let (view, place) = (bundle.view(event), Place::Regional(position));
-            let mut recorded =
-                recorded_event(bundle.origin(), bundle.stamp(), &view, revision, place);
-            recorded.payload = copy(event.payload);
-            reveal(payload, deliveries[nth].event.insert(Box::new(recorded)));
-            Ok(())
-        });
+                missing[nth] = None;
+                let bundle = source.bundle();
+                let payload = if settings.has(event.stream) {
+                    leased(state, pass, bundle, event).map_err(Stop::Failed)?
+                } else {
+                    None
+                };
+                let Some(payload) = payload else {
+                    deleted.push((receipts[nth].clone(), Outcome::Done));
+                    return Ok(());
+                };
+                if let (Plain::Withheld(holders), IfWithheld::Refuse) = (&payload, if_withheld) {
+                    if nth < end {
+                        end = nth;
+                        withheld = Some(Withheld {
+                            stream: event.stream.to_owned(),
+                            holders: state.region(|region| region.holders_to_ask(holders)),
+                        });
+                    }
+                    return Ok(());
+                }
+                if *identifies && (event.id.is_some() || request.producer.is_some()) {
+                    let index = request.purged + event.seq.0 - request.events[0].seq.0;
+                    let identity =
+                        identity(event.id, request.producer.as_ref(), index, &receipts[nth].dot);
+                    deliveries[nth].identity = copy(&identity.to_be_bytes());
+                }
+                let (position, revision) = source.numbers(event);
+                // Clients cannot decode the label of a resident event.
+                if event.is_resident() {
+                    resident_bytes += event.payload.len();
+                } else if *takes_stored && matches!(payload, Plain::AsStored) {
+                    let (event, stamp) = (copy(event.encoded), bundle.stamp().0);
+                    deliveries[nth].stored = Some(Stored { event, stamp, revision, position });
+                    return Ok(());
+                }
+                let (view, place) = (bundle.view(event), Place::Regional(position));
+                let mut recorded =
+                    recorded_event(bundle.origin(), bundle.stamp(), &view, revision, place);
+                recorded.payload = copy(event.payload);
+                reveal(payload, deliveries[nth].event.insert(Box::new(recorded)));
+                Ok(())
+            });
         match visited {
             Ok(()) => {}
             Err(Stop::Full) => missing.clear(),

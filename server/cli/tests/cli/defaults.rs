@@ -7,6 +7,7 @@ use anabranch_client::{
 use bytes::Bytes;
 use serde_json::Value;
 
+use crate::access::webhook::posted_ids;
 use crate::lifecycle::{agree, at, refused};
 use crate::region::{Region, eventually, one_region, two_linked_regions, two_regions};
 
@@ -136,6 +137,12 @@ async fn every_reader_gets_one_copy_of_an_event_that_two_regions_have_stored() {
         assert_eq!(Vec::from_iter(rest.into_iter().map(|one| one.payload)), ["12"]);
     }
 
+    for region in [&eu, &us] {
+        let channel = tonic::transport::Channel::from_shared(region.endpoint.clone()).unwrap();
+        let mut kurrent = crate::kurrentdb::Kurrent::over(channel.connect_lazy());
+        assert_eq!(kurrent.read("pay-1").await.unwrap().len(), 2);
+    }
+
     let file = dir.path().join("all.ndjson");
     at(&us, &format!("export {}", file.display()));
     let lines = std::fs::read_to_string(&file).unwrap();
@@ -157,6 +164,22 @@ async fn every_reader_gets_one_copy_of_an_event_that_two_regions_have_stored() {
     let handled =
         handled.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["type"].clone());
     assert_eq!(Vec::from_iter(handled), ["Paid", "Paid", "Closed"]);
+}
+
+#[tokio::test]
+async fn the_copies_of_a_retry_are_posted_with_one_id() {
+    let (_dir, [eu, us], link) = two_linked_regions();
+    agree(&eu);
+    at(&eu, "groups create hook --category pay --regional");
+    agree(&eu);
+    link.cut();
+    for (name, region) in [("eu", &eu), ("us", &us)] {
+        at(region, &format!("append pay-1 Paid --data 30 --id {ID}"));
+        let producer = client(name, region).producer_with(ProducerId([7; 16]), 1, 1);
+        producer.append("pay-1", event("Paid").payload("12")).await.unwrap();
+    }
+    let ids = posted_ids(&eu).await;
+    assert_eq!((ids.len(), &ids), (2, &posted_ids(&us).await));
 }
 
 fn id_of(row: u64) -> EventId {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anabranch_client::{AppendError, Appended, Client, Event, EventId, ProducerTag, event};
-use anabranch_core::happened::{RECOVERED_KEY, TIME_KEY};
+use anabranch_core::happened::{RECOVERED_KEY, RECOVERY_KEYS, TIME_KEY};
 use anabranch_core::kafka::RECORD;
 use anabranch_core::residency::Holders;
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
-use anabranch_core::{Limits, aggregate, rights};
+use anabranch_core::{Limits, aggregate};
 use anabranch_server::kafka::recovery::{Fate, LostCommits, keep_time};
 
 use super::decide::Part;
@@ -16,7 +16,7 @@ use super::forks::Tail;
 use super::kinds::Kind;
 use crate::history::{Entry, take_holders};
 use crate::import::{carry, names_places};
-use crate::recovered::note_id;
+use crate::recovered::note_ids;
 
 /// A lost event in the form in which it is appended again.
 pub(super) struct Lost {
@@ -48,8 +48,7 @@ impl Lost {
         let fate = commits.fate_of(&event.stream, &event.dot, identity);
         let mut entry =
             Entry { kind: event.kind.clone(), payload: event.payload.clone(), ..Entry::default() };
-        let has_operations =
-            [aggregate::EVENT_TYPE, rights::EVENT_TYPE].contains(&event.kind.as_str());
+        let has_operations = aggregate::has_operations(&event.kind);
         // Elements of lists are named after the identity of their event.
         let names_elements = has_operations && names_places(&entry);
         if has_operations {
@@ -72,7 +71,7 @@ impl Lost {
         } else {
             aliases.push(identity);
         }
-        note_id(&mut event, id);
+        note_ids(&mut event, id, identity);
         let holders = take_holders(&mut event.metadata);
         let renames_elements = names_elements && id != identity;
         Some(Self { event, kind, id, aliases, holders, fate, renames_elements })
@@ -137,8 +136,7 @@ pub(super) async fn append(
     let new = |copy: &anabranch_core::Event| {
         let new = event(&copy.kind).payload(copy.payload.clone());
         // An append of the largest size has no room for the marks. Only the store's records need them.
-        let is_mark =
-            |key: &str| [RECOVERED_KEY, TIME_KEY].contains(&key) && !copy.is_of_the_store();
+        let is_mark = |key: &str| RECOVERY_KEYS.contains(&key) && !copy.is_of_the_store();
         let kept = copy
             .metadata
             .iter()

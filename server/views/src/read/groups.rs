@@ -7,7 +7,7 @@ pub use search::{Scanned, Search};
 use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::groups::{Group, Settings};
-use anabranch_core::{Bundle, Context, Dot, EventRef, Region, RegionName, Stamp};
+use anabranch_core::{Bundle, Context, Dot, EventRef, Region, RegionName, RequestRef, Stamp};
 use anabranch_log::store::{BundleRef, BundleSlice, PlacedEvent, Store, StoreError};
 
 use super::place::{Snapshot, cut_at, first_at_time};
@@ -39,7 +39,7 @@ pub fn by_dots<T>(
     keep: impl Fn(PlacedEvent) -> T,
 ) -> Result<BTreeMap<Dot, T>, StoreError> {
     let mut found = BTreeMap::new();
-    visit(store, &AtHand::default(), dots.iter().collect(), |_, source, event| {
+    visit(store, &AtHand::default(), dots.iter().collect(), |_, source, _, event| {
         let event = source.keep(event);
         found.insert(event.dot(), keep(event));
         Ok::<_, StoreError>(())
@@ -67,7 +67,7 @@ pub fn visit<E: From<StoreError>>(
     store: &Store,
     at_hand: &AtHand,
     dots: Vec<&Dot>,
-    mut visitor: impl FnMut(usize, &BundleRef, &EventRef<'_>) -> Result<(), E>,
+    mut visitor: impl FnMut(usize, &BundleRef, &RequestRef<'_>, &EventRef<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut dots: Vec<_> = dots.into_iter().zip(0..).collect();
     dots.sort_unstable();
@@ -82,11 +82,13 @@ pub fn visit<E: From<StoreError>>(
             dots.next();
             continue;
         };
-        for event in slice.bundle().look().iter().flat_map(|request| &request.events) {
-            while let Some((_, place)) =
-                dots.next_if(|(dot, _)| dot.seq == event.seq && dot.origin == first.origin)
-            {
-                visitor(place, &slice.source, event)?;
+        for request in &slice.bundle().look() {
+            for event in &request.events {
+                while let Some((_, place)) =
+                    dots.next_if(|(dot, _)| dot.seq == event.seq && dot.origin == first.origin)
+                {
+                    visitor(place, &slice.source, request, event)?;
+                }
             }
         }
     }

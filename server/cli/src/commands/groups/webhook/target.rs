@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anabranch_client::Event;
+use anabranch_client::{Delivery, Event, EventId};
 use anabranch_core::happened::{RECOVERY_BYTES, RECOVERY_KEYS};
 use anabranch_core::{Limits, timer};
 use anabranch_procedures::webhook::{Cause, Failure, Target};
@@ -14,7 +14,7 @@ use reqwest::{Client, Response, redirect};
 use super::signing::Secrets;
 use crate::commands::WrongUsage;
 use crate::commands::print::as_json;
-use crate::recovered::first_id;
+use crate::recovered::{first_id, first_identity};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// Bytes of an answer that are read, so that its connection can be used again.
@@ -64,8 +64,9 @@ impl Url {
 }
 
 impl Target for Url {
-    async fn post(&self, event: &Event, within: Duration) -> Result<(), Failure> {
-        let id = webhook_id(event);
+    async fn post(&self, delivery: &Delivery, within: Duration) -> Result<(), Failure> {
+        let Delivery { event, identity, .. } = delivery;
+        let id = shared_id(event, *identity).unwrap_or_else(|| webhook_id(event));
         let unix_s = self.clock.unix_ms() / 1_000;
         let body = as_json(event);
         let request = self
@@ -94,7 +95,19 @@ impl Target for Url {
     }
 }
 
-/// Returns the id by which a target skips a repeated event. A dot would not do: the copy that `regions recover-events` makes
+/// Returns the id by which a target skips a repeated event, if a retry can have stored that event in several regions.
+fn shared_id(event: &Event, identity: Option<EventId>) -> Option<String> {
+    let identity = identity.filter(|_| !event.metadata.contains_key(timer::ID_KEY))?;
+    let identity = match first_identity(event) {
+        // It had no retry key before its recovery.
+        Some(first) if first == first_id(event) => return None,
+        first => first.unwrap_or_else(|| identity.to_string()),
+    };
+    let hash = blake3::hash(format!("{}\0{identity}", event.stream).as_bytes());
+    Some(hash.to_hex()[..32].to_owned())
+}
+
+/// Returns that id for any other event. A dot would not do: the copy that `regions recover-events` makes
 /// has another one, and after a rollback, a new event may have the same one.
 fn webhook_id(event: &Event) -> String {
     let mut hasher = blake3::Hasher::new();
@@ -124,7 +137,7 @@ fn unanswered(error: reqwest::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use anabranch_client::{Dot, EventId, Place, Stamp};
+    use anabranch_client::{Dot, Place, Stamp};
     use anabranch_core::{Incarnation, Origin, RegionName, Seq, ShardId};
 
     use super::*;
@@ -156,7 +169,7 @@ mod tests {
         let lost = at(1_800_000_000_000);
         let copy_of = |lost: &Event, id| {
             let mut copy = lost.clone();
-            crate::recovered::note_id(&mut copy, id);
+            crate::recovered::note_ids(&mut copy, id, lost.id());
             Event { own_id: Some(id), ..copy }
         };
         let copy = copy_of(&lost, EventId([1; 16]));
@@ -169,6 +182,19 @@ mod tests {
         let metadata = (0..64).map(|nth| (nth.to_string(), String::new())).collect();
         let full = Event { metadata, ..lost.clone() };
         assert_eq!(webhook_id(&copy_of(&full, EventId([1; 16]))), webhook_id(&full));
+        assert_eq!(shared_id(&copy, copy.own_id), None, "it had no retry key");
+
+        let key = EventId([9; 16]);
+        let shared = shared_id(&lost, Some(key));
+        assert_eq!(shared.as_deref(), Some("5a75122a273c661f9e83987ea5733792"));
+        assert_eq!(shared_id(&at(1_800_000_000_001), Some(key)), shared);
+        let mut retried = lost.clone();
+        crate::recovered::note_ids(&mut retried, lost.id(), key);
+        retried.own_id = Some(lost.id());
+        for recovered in [copy_of(&retried, lost.id()), retried] {
+            assert_eq!(shared_id(&recovered, recovered.own_id), shared);
+        }
+
         let with_its_metadata = Event { own_id: Some(EventId([2; 16])), ..copy };
         assert_ne!(webhook_id(&with_its_metadata), webhook_id(&lost));
     }
