@@ -57,6 +57,7 @@ pub(crate) struct Plan {
     pub(crate) with_copies: bool,
     pub(crate) with_outcomes: bool,
     pub(crate) without_losers: bool,
+    pub(crate) with_truncations: bool,
     pub(crate) upcast: bool,
     /// With `None`, payloads are required in fallback regions only.
     pub(crate) payloads_required: Option<bool>,
@@ -81,6 +82,7 @@ impl Plan {
             with_copies: false,
             with_outcomes: false,
             without_losers: false,
+            with_truncations: false,
             upcast: false,
             payloads_required: None,
             with_cursor: false,
@@ -137,6 +139,8 @@ pub(crate) struct Frame {
     pub(crate) events: VecDeque<(Event, Option<Mark>)>,
     /// Places of the first events in their appends, if the read asked for sources.
     pub(crate) parts: VecDeque<AppendPart>,
+    /// Stream in which retention has deleted events before the reader got them.
+    pub(crate) gap: Option<String>,
     pub(crate) start: Option<Cursor>,
     pub(crate) end: Option<Cursor>,
     pub(crate) sign: Sign,
@@ -350,6 +354,7 @@ impl Feed {
             with_copies: self.plan.with_copies,
             with_outcomes: self.plan.with_outcomes,
             without_losers: self.plan.without_losers,
+            with_truncations: self.plan.with_truncations,
             upcast: self.plan.upcast,
             payloads_required: self.plan.payloads_required == Some(true),
             with_cursor: self.plan.with_cursor && matches!(self.place, Place::Planned),
@@ -392,7 +397,11 @@ impl Feed {
             Direction::Forwards => self.forwards(events, end, sign)?,
             Direction::Backwards => self.backwards(events, end, sign),
         };
-        Ok(Frame { parts, ..frame })
+        let gap = Some(wire.gap).filter(|stream| !stream.is_empty());
+        if let Some(stream) = &gap {
+            tracing::warn!(stream, "retention has deleted events before this reader got them");
+        }
+        Ok(Frame { parts, gap, ..frame })
     }
 
     fn events(&self, batch: Batch) -> Result<Vec<Event>, ReadError> {
@@ -438,6 +447,7 @@ impl Feed {
         Frame {
             events,
             parts: VecDeque::new(),
+            gap: None,
             start,
             end,
             sign,

@@ -4,13 +4,14 @@
 mod consume;
 mod member;
 mod outcome;
+mod update;
 
 use std::future::IntoFuture;
 use std::time::Duration;
 
 use anabranch_core::{Cursor, Dot};
 use anabranch_proto::v1;
-use anabranch_proto::v1::change_group_request::{Change, Delete, Parked};
+use anabranch_proto::v1::change_group_request::{AcceptGap, Change, Delete, Parked};
 use anabranch_proto::v1::group_start;
 use anabranch_proto::v1::groups_client::GroupsClient;
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use futures_util::future::BoxFuture;
 pub use consume::Consume;
 pub use member::{Delivery, Member};
 pub use outcome::Outcome;
+pub use update::{Passed, UpdateGroup};
 
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::{ReadError, check_not_empty};
@@ -37,6 +39,7 @@ pub struct Group {
     name: String,
     upcast: bool,
     with_identities: bool,
+    abandons_parked: bool,
 }
 
 /// Number of Kafka's groups on a page. The node reads its log for each.
@@ -45,7 +48,13 @@ const KAFKA_PAGE: u32 = 100;
 impl Client {
     /// Returns the consumer group with this name. Sends nothing yet.
     pub fn group(&self, name: impl Into<String>) -> Group {
-        Group { client: self.clone(), name: name.into(), upcast: false, with_identities: false }
+        Group {
+            client: self.clone(),
+            name: name.into(),
+            upcast: false,
+            with_identities: false,
+            abandons_parked: false,
+        }
     }
 
     /// Saves a cursor under a name, for all regions. It replaces an earlier one of that name.
@@ -63,6 +72,7 @@ impl Client {
             name: name.to_owned(),
             cursor,
             session_token: self.session().to_send(),
+            skip_parked: false,
         };
         let answer = self
             .ask(self.asking(true), |channel| async {
@@ -136,13 +146,20 @@ impl Group {
         Self { upcast, ..self }
     }
 
+    /// Lets [`reset`](Self::reset), [`save`](Self::save) and [`delete`](Self::delete) leave parked events unhandled. Otherwise
+    /// they are refused.
+    pub fn abandon_parked(self, abandons_parked: bool) -> Self {
+        Self { abandons_parked, ..self }
+    }
+
     /// Lets the members of this handle get [`Delivery::identity`].
     #[doc(hidden)]
     pub fn with_identities(self) -> Self {
         Self { with_identities: true, ..self }
     }
 
-    /// Creates the group, for all events from the first one on. Does nothing if it exists with the same settings.
+    /// Creates the group, for all events from the first one on. Does nothing if it has the same settings, or had them
+    /// before an update.
     pub fn create(&self) -> CreateGroup {
         CreateGroup {
             group: self.clone(),
@@ -178,7 +195,12 @@ impl Group {
         let client = &self.client;
         let cursor = self.describe(None).await?.cursor;
         let session_token = client.session().to_send();
-        let request = &v1::SavepointRequest { name: name.to_owned(), cursor, session_token };
+        let request = &v1::SavepointRequest {
+            name: name.to_owned(),
+            cursor,
+            session_token,
+            skip_parked: self.abandons_parked,
+        };
         let saved = client
             .ask(client.asking(true), |channel| async {
                 service(channel).savepoint(request.clone().of_group(&self.name)).await
@@ -187,7 +209,7 @@ impl Group {
         Ok(client.session().merge_answer(&saved.session_token)?)
     }
 
-    /// Lets the group begin anew: at the start, the end, a time or a cursor. Its parked events are forgotten.
+    /// Lets the group begin anew: at the start, the end, a time or a cursor.
     pub async fn reset(&self, from: From) -> Result<(), ReadError> {
         self.change(Change::Reset(start(from)?)).await
     }
@@ -209,6 +231,10 @@ impl Group {
     pub async fn drop_parked(&self, events: &[Dot]) -> Result<(), ReadError> {
         self.change(Change::Drop(Parked { events: events.iter().map(Into::into).collect() })).await
     }
+    /// Ends the report that retention has deleted events before the group handled them.
+    pub async fn accept_gap(&self) -> Result<(), ReadError> {
+        self.change(Change::AcceptGap(AcceptGap {})).await
+    }
     /// Deletes the group. The events stay.
     pub async fn delete(&self) -> Result<(), ReadError> {
         self.change(Change::Delete(Delete {})).await
@@ -225,6 +251,7 @@ impl Group {
             change: Some(change),
             session_token: client.session().to_send(),
             first_sent_ms_ago: 0,
+            drop_parked: self.abandons_parked,
         };
         let changed = client
             .ask_with_age(client.asking(true), |channel, first_sent_ms_ago| async move {
@@ -295,7 +322,7 @@ impl CreateGroup {
         self.settings.timeout_ms = timeout.as_millis().try_into().unwrap_or(u32::MAX);
         self
     }
-    /// Sets the number of failed attempts after which an event is parked. The default is 10.
+    /// Sets the number of failed attempts after which an event is parked. By default, there is no limit.
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.settings.attempts = attempts;
         self

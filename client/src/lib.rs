@@ -119,7 +119,7 @@ pub use connect::connect_endpoint;
 pub use error::{AppendError, Doubt, Malformed, ReadError};
 pub use event::{AppendPart, Event, IntoEvents, NewEvent, Place, Source, event};
 pub use give_up::{GiveUp, GivenUp};
-pub use groups::{Consume, CreateGroup, Delivery, Group, Member, Outcome};
+pub use groups::{Consume, CreateGroup, Delivery, Group, Member, Outcome, Passed, UpdateGroup};
 #[doc(hidden)]
 pub use health::status_of_leader;
 pub use login::{Channel, Login};

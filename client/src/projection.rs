@@ -119,6 +119,7 @@ pub struct Projection {
     order: ReadOrder,
     upcast: bool,
     counts_losers: bool,
+    with_truncations: bool,
     give_up_after: Option<Duration>,
     replaces: Option<String>,
     monitor: Monitor,
@@ -140,6 +141,7 @@ impl Client {
             order: ReadOrder::Regional,
             upcast: false,
             counts_losers: false,
+            with_truncations: false,
             give_up_after: None,
             replaces: None,
             monitor: Monitor::default(),
@@ -168,6 +170,10 @@ impl Projection {
     /// until all regions hold it, and losers are left out.
     pub fn count_losers(self) -> Self {
         Self { counts_losers: true, ..self }
+    }
+    /// Lets [`ReadModel::apply`] also get an event of the type `$truncated` for each deletion that leaves no marker.
+    pub fn with_truncations(self) -> Self {
+        Self { with_truncations: true, ..self }
     }
     /// Gives up the events that the region has lacked for this time, and calls [`ReadModel::undo`] for them. By default,
     /// the projection waits until their region is back or removed.

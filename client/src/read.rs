@@ -181,6 +181,7 @@ impl Read {
             pending: VecDeque::new(),
             parts: VecDeque::new(),
             part: None,
+            gap: None,
             frames,
         }
     }
@@ -214,6 +215,7 @@ pub struct Events {
     pending: VecDeque<(Event, Option<crate::progress::Mark>)>,
     parts: VecDeque<AppendPart>,
     part: Option<AppendPart>,
+    gap: Option<String>,
     frames: Frames,
 }
 
@@ -226,6 +228,10 @@ impl Events {
     /// answer. The revisions and regional positions of the events are valid in this region.
     pub fn region(&self) -> Option<&str> {
         Some(&*self.region).filter(|region| !region.is_empty())
+    }
+    /// Returns a stream in which retention has deleted events before this reader got them, once for each such gap.
+    pub fn take_gap(&mut self) -> Option<String> {
+        self.gap.take()
     }
     /// Returns the place of the last delivered event in its append, if the read [asked for sources](Read::with_sources).
     pub fn append_part(&self) -> Option<AppendPart> {
@@ -262,6 +268,7 @@ impl Stream for Events {
             if let Some(start) = frame.start.or(frame.end) {
                 this.at = Some(crate::progress::Progress::new(Some(start)));
             }
+            this.gap = this.gap.take().or(frame.gap);
             (this.pending, this.parts, this.region) = (frame.events, frame.parts, frame.region);
         }
     }

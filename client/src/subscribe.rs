@@ -81,6 +81,11 @@ impl Subscribe {
         self.plan.payloads_required = Some(required);
         self
     }
+    /// Also delivers an event of the type `$truncated` for each deletion that leaves no marker.
+    pub fn with_truncations(mut self, with: bool) -> Self {
+        self.plan.with_truncations = with;
+        self
+    }
     /// Does as [`Read::with_copies`](crate::Read::with_copies).
     pub fn with_copies(mut self) -> Self {
         self.plan.with_copies = true;
@@ -114,6 +119,7 @@ impl Subscribe {
             region: String::new(),
             events: VecDeque::new(),
             after: None,
+            gap: None,
             frames,
         }
     }
@@ -131,6 +137,7 @@ pub struct Subscription {
     events: VecDeque<(Event, Option<Mark>)>,
     /// Message that follows the events of the frame, and the cursor at the frame's end.
     after: Option<(Option<Message>, Option<Cursor>)>,
+    gap: Option<String>,
     frames: Frames,
 }
 
@@ -148,6 +155,10 @@ impl Subscription {
                 Err(error) => return Some(Err(error)),
             }
         }
+    }
+    /// Returns a stream in which retention has deleted events before this reader got them, once for each such gap.
+    pub fn take_gap(&mut self) -> Option<String> {
+        self.gap.take()
     }
     /// Returns the region that is followed now, under the client's name for it, or `None` before the
     /// first message. The revisions and regional positions of the events are valid in this region.
@@ -206,6 +217,7 @@ impl Stream for Subscription {
             if let Some(start) = frame.start {
                 this.at = Progress::new(Some(start));
             }
+            this.gap = this.gap.take().or(frame.gap);
             (this.events, this.region) = (frame.events, frame.region);
             let message = match frame.sign {
                 Sign::Events => None,

@@ -298,6 +298,12 @@ groups:
         annotations:
           summary: "{{ $labels.region }}: group {{ $labels.group }} has {{ $value }} parked events"
           runbook_url: docs/runbooks/groups.md
+      - alert: AnabranchGroupGap
+        expr: max by (installation, region, group) (anabranch_group_gap) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: retention has deleted events that group {{ $labels.group }} had not handled"
+          runbook_url: docs/runbooks/groups.md
       # A worker that has moved is silent in the region that it has left.
       - alert: AnabranchWorkerStopped
         expr: >-

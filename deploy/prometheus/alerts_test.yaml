@@ -314,7 +314,14 @@ tests:
       - {series: 'anabranch_group_lag_seconds{region="eu", node="1", group="billing"}', values: 2x30}
       - {series: 'anabranch_group_parked_events{region="eu", node="1", group="mail"}', values: 0x30}
       - {series: 'anabranch_group_parked_events{region="eu", node="1", group="billing"}', values: 3x30}
+      - {series: 'anabranch_group_gap{region="eu", node="1", group="mail"}', values: 1x30}
+      - {series: 'anabranch_group_gap{region="eu", node="1", group="billing"}', values: 0x30}
     alert_rule_test:
+      - eval_time: 1m
+        alertname: AnabranchGroupGap
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: eu, group: mail}
+            exp_annotations: {summary: "eu: retention has deleted events that group mail had not handled", runbook_url: docs/runbooks/groups.md}
       - eval_time: 10m
         alertname: AnabranchGroupBehind
         exp_alerts:

@@ -284,6 +284,7 @@ paths:
       operationId: deleteGroup
       summary: Delete a group
       parameters:
+        - {name: drop_parked, in: query, description: "Delete the group although it has parked events.", schema: {type: boolean, default: false}}
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/Anabranch-Fallback"
       responses:
@@ -713,6 +714,7 @@ components:
       properties:
         events: {type: array, items: {$ref: "#/components/schemas/Event"}}
         more: {type: boolean, description: "False if the read has reached the end."}
+        gap: {type: string, description: "A stream in which retention has deleted events before they were delivered."}
         cursor: {$ref: "#/components/schemas/Hex"}
         session_token: {$ref: "#/components/schemas/Hex"}
     Streams:
@@ -805,7 +807,7 @@ components:
         regional: {type: boolean, default: false}
         count_losers: {type: boolean, default: false}
         timeout_ms: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
-        attempts: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
+        attempts: {type: integer, format: int64, minimum: 1, maximum: 4294967295, description: "Failures after which an event is parked. By default there is no limit."}
       examples: [{category: order}]
     Group:
       type: object
@@ -816,6 +818,8 @@ components:
         lag_events: {type: integer, format: int64, minimum: 0}
         lag_ms: {type: integer, format: int64, minimum: 0}
         lag_is_partial: {type: boolean}
+        paused: {type: boolean}
+        gap: {type: string, description: "A stream in which retention has deleted events before they were delivered."}
     Fetch:
       type: object
       additionalProperties: false
@@ -840,6 +844,7 @@ components:
       properties:
         deliveries: {type: array, items: {$ref: "#/components/schemas/Delivery"}}
         timeout_ms: {type: integer, format: int64, minimum: 0}
+        gap: {type: string, description: "A stream in which retention has deleted events before they were delivered."}
         session_token: {$ref: "#/components/schemas/Hex"}
     Ack:
       type: object

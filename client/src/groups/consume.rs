@@ -1,6 +1,8 @@
 //! The loop of a member. Fetching, handling and settling run beside each other, in the caller's task.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anabranch_core::groups::{HELD_MAX, Why};
@@ -25,6 +27,9 @@ pub struct Consume<H> {
     member: Member,
     handler: H,
     at_once: usize,
+    /// Time after which a handler no longer counts against `at_once`, and the number of such handlers.
+    overdue_after: Option<watch::Receiver<Duration>>,
+    overdue: AtomicUsize,
     problem: watch::Sender<Option<Arc<ReadError>>>,
 }
 
@@ -37,7 +42,14 @@ impl Group {
         H: Fn(Delivery) -> F,
         F: Future<Output = Outcome>,
     {
-        Consume { member: self.member(), handler, at_once: 16, problem: watch::Sender::default() }
+        Consume {
+            member: self.member(),
+            handler,
+            at_once: 16,
+            overdue_after: None,
+            overdue: AtomicUsize::new(0),
+            problem: watch::Sender::default(),
+        }
     }
 }
 
@@ -45,6 +57,12 @@ impl<H: Fn(Delivery) -> F, F: Future<Output = Outcome>> Consume<H> {
     /// Sets the number of events that are handled at the same time, from 1 to 500. The default is 16.
     pub fn at_once(self, events: usize) -> Self {
         Self { at_once: events.clamp(1, HELD_MAX), ..self }
+    }
+
+    /// Takes a further event for each handler that runs for longer than this.
+    #[doc(hidden)]
+    pub fn overdue_after(self, time: watch::Receiver<Duration>) -> Self {
+        Self { overdue_after: Some(time), ..self }
     }
 
     /// Returns a watch on the error after which the member keeps trying. It is `None` while nodes answer.
@@ -73,7 +91,7 @@ impl<H: Fn(Delivery) -> F, F: Future<Output = Outcome>> Consume<H> {
             self.stay().await
         };
         let working = async {
-            tokio::try_join!(biased; self.handle(deliveries, handled), self.settle(outcomes, &freed, &stop))
+            tokio::try_join!(biased; self.handle(deliveries, handled, &freed), self.settle(outcomes, &freed, &stop))
         };
         tokio::select! {
             biased;
@@ -89,7 +107,8 @@ impl<H: Fn(Delivery) -> F, F: Future<Output = Outcome>> Consume<H> {
         freed: &Notify,
     ) -> ReadError {
         loop {
-            let credits = self.at_once.saturating_sub(self.member.held());
+            let places = (self.at_once + self.overdue.load(Ordering::Relaxed)).min(HELD_MAX);
+            let credits = places.saturating_sub(self.member.held());
             if credits == 0 {
                 tokio::select! {
                     biased;
@@ -124,22 +143,34 @@ impl<H: Fn(Delivery) -> F, F: Future<Output = Outcome>> Consume<H> {
         &self,
         mut deliveries: mpsc::UnboundedReceiver<Vec<Delivery>>,
         handled: mpsc::UnboundedSender<(Bytes, Outcome)>,
+        freed: &Notify,
     ) -> Result<(), ReadError> {
         let mut running = FuturesUnordered::new();
         loop {
             tokio::select! {
                 biased;
                 Some(outcome) = running.next() => drop(handled.send(outcome)),
-                Some(more) = deliveries.recv() => running.extend(more.into_iter().map(|one| self.handle_one(one))),
+                Some(more) = deliveries.recv() => running.extend(more.into_iter().map(|one| self.handle_one(one, freed))),
                 else => return Ok(()),
             }
         }
     }
 
-    async fn handle_one(&self, delivery: Delivery) -> (Bytes, Outcome) {
+    async fn handle_one(&self, delivery: Delivery, freed: &Notify) -> (Bytes, Outcome) {
         let receipt = delivery.receipt.clone();
         let limit = delivery.timeout;
-        let outcome = timeout(limit, (self.handler)(delivery)).await;
+        let mut handling = pin!(timeout(limit, (self.handler)(delivery)));
+        let outcome = match self.overdue_after.as_ref().map(|time| *time.borrow()) {
+            None => handling.await,
+            Some(time) if let Ok(outcome) = timeout(time, &mut handling).await => outcome,
+            Some(_) => {
+                self.overdue.fetch_add(1, Ordering::Relaxed);
+                freed.notify_one();
+                let outcome = handling.await;
+                self.overdue.fetch_sub(1, Ordering::Relaxed);
+                outcome
+            }
+        };
         (
             receipt,
             outcome
@@ -155,11 +186,17 @@ impl<H: Fn(Delivery) -> F, F: Future<Output = Outcome>> Consume<H> {
     ) -> Result<(), ReadError> {
         let mut batch = Vec::new();
         while outcomes.recv_many(&mut batch, HELD_MAX).await > 0 {
-            while let Err(error) = self.member.settle(&batch).await {
-                if !may_pass(&error) || stop.clone().now_or_never().is_some() {
-                    return Err(error);
+            let refused = loop {
+                match self.member.settle(&batch).await {
+                    Ok(refused) => break refused,
+                    Err(error) if may_pass(&error) && stop.clone().now_or_never().is_none() => {
+                        self.pause_after(error).await
+                    }
+                    Err(error) => return Err(error),
                 }
-                self.pause_after(error).await;
+            };
+            for late in refused.iter().filter(|one| one.why == Why::NotOwner) {
+                tracing::warn!(%late, "a handler has ended too late, so its event comes again");
             }
             batch.clear();
             freed.notify_one();

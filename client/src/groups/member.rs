@@ -36,6 +36,9 @@ pub struct Delivery {
     /// Value that the event shares with its retry in another region.
     #[doc(hidden)]
     pub identity: Option<EventId>,
+    /// Number of failed attempts after which the group parks the event. 0 if a node of release 0.5.0 has answered.
+    #[doc(hidden)]
+    pub attempts: u32,
     pub(crate) group: Arc<str>,
 }
 
@@ -49,7 +52,7 @@ impl Delivery {
 
 /// Member of a group, for programs that need their own loop. Most use [`Group::consume`].
 ///
-/// Call [`fetch`](Self::fetch) at least every 10 s, with 0 credits if the member is busy. Otherwise it counts as gone.
+/// Keep calling [`fetch`](Self::fetch), with 0 credits if the member is busy. A new leader so learns which events it holds.
 pub struct Member {
     group: Group,
     id: u64,
@@ -57,6 +60,7 @@ pub struct Member {
     held: Mutex<BTreeSet<Bytes>>,
     /// Events that are postponed, until a fetch has told the leader.
     postponed: Mutex<Vec<Postponed>>,
+    gap: Mutex<String>,
 }
 
 impl Group {
@@ -66,7 +70,8 @@ impl Group {
         let mut answer = member
             .ask(v1::FetchRequest { seize: Some(event.into()), ..Default::default() })
             .await?;
-        let receipt = required("deliveries", answer.deliveries.pop())?.receipt;
+        // A deleted event is settled instead.
+        let Some(v1::Delivery { receipt, .. }) = answer.deliveries.pop() else { return Ok(()) };
         let refused = member.settle(&[(receipt, Outcome::Park(reason.to_owned()))]).await?.pop();
         refused.map_or(Ok(()), |refused| Err(refused.into()))
     }
@@ -79,6 +84,7 @@ impl Group {
             requests: AtomicU64::new(1),
             held: Mutex::default(),
             postponed: Mutex::default(),
+            gap: Mutex::default(),
         }
     }
 }
@@ -89,6 +95,11 @@ impl Member {
         self.held.lock().len()
     }
 
+    /// Returns a stream in which retention has deleted events before the group handled them, as of the last fetch.
+    pub fn gap(&self) -> Option<String> {
+        Some(self.gap.lock().clone()).filter(|stream| !stream.is_empty())
+    }
+
     /// Returns up to `credits` events, all of different streams. Returns none if there are none for a second.
     ///
     /// Make one such call at a time. It may be cancelled: the next one frees the events of the lost answer.
@@ -96,6 +107,15 @@ impl Member {
         let credits = credits.try_into().unwrap_or(u32::MAX);
         let answer =
             self.ask(v1::FetchRequest { credits, stored: true, ..Default::default() }).await?;
+        let stream = &answer.gap;
+        if std::mem::replace(&mut *self.gap.lock(), stream.clone()).is_empty() && !stream.is_empty()
+        {
+            tracing::warn!(
+                group = self.group.name,
+                stream,
+                "retention has deleted events before the group handled them"
+            );
+        }
         let timeout = Duration::from_millis(answer.timeout_ms.into());
         let group = Arc::from(&*self.group.name);
         let receipts = answer.deliveries.iter().map(|one| one.receipt.clone()).collect();
@@ -109,6 +129,7 @@ impl Member {
                 let identity = identity[..].try_into().ok().map(EventId);
                 Ok(Delivery {
                     event,
+                    attempts: answer.attempts,
                     attempt,
                     timeout,
                     receipt,

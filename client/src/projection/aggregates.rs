@@ -116,6 +116,24 @@ impl AggregateProjection {
         self.monitor.status()
     }
 
+    /// Sets the problem of the status, until the next page is applied.
+    #[doc(hidden)]
+    pub fn show_problem(&self, reason: &str) {
+        self.monitor.say(reason);
+    }
+
+    /// Sets the number of aggregates that the model has left out.
+    #[doc(hidden)]
+    pub fn count_parked(&self, parked: u64) {
+        self.monitor.count_parked(parked);
+    }
+
+    /// Keeps reporting the status between two calls of [`run`](Self::run).
+    #[doc(hidden)]
+    pub async fn report_during<T>(&self, work: impl Future<Output = T>) -> T {
+        self.monitor.report_beside(&self.client, (&self.rows.name, &self.category), work).await
+    }
+
     /// Empties the read model. A projection that runs then applies all aggregates again.
     ///
     /// # Errors

@@ -3,14 +3,16 @@
 //! No payload may be applied after `forget` has erased its subject. So a subscription has a session that covers all
 //! forgettings up to the second cursor, and each of its commits requires that this cursor has not moved.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use anabranch_core::atlas::access::FORGOTTEN;
 use anabranch_core::refusal::WriteLost;
 use anabranch_core::subject::STREAM_PREFIX;
 use anabranch_core::{Cursor, ReadOrder, SessionToken};
+use anabranch_proto::v1::WorkerProblem;
 use futures_util::{FutureExt, TryStreamExt};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::row::{Database, IfKnown, Place, Rows, decode, encode};
 use super::{BATCH, NO_NODE, OnError, Projection, ProjectionError, ReadModel, STAND_BY, cursor_in};
@@ -27,6 +29,9 @@ const SAVE_IDLE: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(900);
 /// Time that a subscription looks for a node, after it could have left a silent region.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Time after which the status names an event that is still being applied.
+const SLOW_AFTER: Duration = Duration::from_secs(5);
+const BUSY: &str = "the database is busy; trying again";
 const MISSING: &str = "the region lacks events that the tables have; waiting. Bring their region back or remove it, \
     or set `give_up_after` (docs/develop/lost-events.md)";
 
@@ -67,12 +72,22 @@ pub(super) struct Follower<'a, M> {
     is_prepared: bool,
     has_switched: bool,
     missing_since: Option<Instant>,
+    /// Event for which `apply` has just found the database busy.
+    busy_at: Option<WorkerProblem>,
 }
 
 impl<'a, M: ReadModel> Follower<'a, M> {
     pub(super) fn new(of: &'a Projection, rows: Rows<'a, Model<'a, M>>) -> Self {
         let place = Place::default();
-        Self { of, rows, place, is_prepared: false, has_switched: false, missing_since: None }
+        Self {
+            of,
+            rows,
+            place,
+            is_prepared: false,
+            has_switched: false,
+            missing_since: None,
+            busy_at: None,
+        }
     }
 
     /// Applies events until another projection replaces this one.
@@ -82,7 +97,8 @@ impl<'a, M: ReadModel> Follower<'a, M> {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
                 Err(error) if self.rows.db.0.is_busy(&error) => {
-                    self.of.monitor.say("the database is busy; trying again");
+                    let busy = || WorkerProblem { reason: BUSY.to_owned(), ..Default::default() };
+                    self.of.monitor.show(self.busy_at.take().unwrap_or_else(busy));
                     // There may be no transaction.
                     drop(self.rows.roll_back().await);
                     sleep(STAND_BY).await;
@@ -101,6 +117,7 @@ impl<'a, M: ReadModel> Follower<'a, M> {
         let Some(place) = self.rows.place().await? else { return Ok(false) };
         self.place = place;
         self.of.monitor.count_parked(self.rows.dead_letters().await?);
+        self.of.monitor.set_gap(self.rows.has_gap().await?);
         let Err(halt) = self.follow().await;
         match halt {
             Halt::Forgot => {}
@@ -125,6 +142,12 @@ impl<'a, M: ReadModel> Follower<'a, M> {
         loop {
             let (events, blocked_by) =
                 batch(&mut subscription, &mut is_live).await.map_err(Halt::Store)?;
+            if subscription.take_gap().is_some() {
+                self.rows.note_gap().await?;
+                self.of.monitor.set_gap(true);
+            } else if events.is_empty() && self.of.monitor.has_gap() {
+                self.of.monitor.set_gap(self.rows.has_gap().await?);
+            }
             let cursor = encode(&subscription.cursor().expect("it began at a cursor").encode());
             if !events.is_empty()
                 || (cursor != self.place.cursor && saved_at.elapsed() >= SAVE_IDLE)
@@ -161,7 +184,9 @@ impl<'a, M: ReadModel> Follower<'a, M> {
         };
         let from = From::Cursor(cursor_in(decode(&self.place.cursor)?, *order)?);
         let subscribe = subscribe.filter(filter.clone()).upcast(*upcast).payloads_required(true);
-        let subscribe = subscribe.without_losers(!self.of.counts_losers);
+        let subscribe = subscribe
+            .without_losers(!self.of.counts_losers)
+            .with_truncations(self.of.with_truncations);
         let patience = client.options().region_patience + PATIENCE;
         Ok(subscribe.from(from).give_up_after(patience).start())
     }
@@ -201,8 +226,22 @@ impl<'a, M: ReadModel> Follower<'a, M> {
     /// Returns the model's choice if the event has failed, and the projection goes on.
     async fn apply(&mut self, event: &Event) -> Result<Option<OnError>, M::Error> {
         let model = &mut *self.rows.db.0;
-        let Err(error) = model.apply(event).await else { return Ok(None) };
+        let applied = {
+            let mut applying = pin!(model.apply(event));
+            match (&mut applying).now_or_never() {
+                Some(applied) => applied,
+                None if let Ok(applied) = timeout(SLOW_AFTER, &mut applying).await => applied,
+                None => {
+                    self.of.monitor.show(
+                        event.problem(&format!("`apply` has not returned for {SLOW_AFTER:?}")),
+                    );
+                    applying.await
+                }
+            }
+        };
+        let Err(error) = applied else { return Ok(None) };
         if model.is_busy(&error) {
+            self.busy_at = Some(event.problem(BUSY));
             return Err(error);
         }
         let choice = model.on_error(event, &error);
@@ -217,7 +256,9 @@ impl<'a, M: ReadModel> Follower<'a, M> {
     async fn apply_alone(&mut self, event: &Event) -> Result<(), M::Error> {
         self.rows.db.query("SAVEPOINT anabranch_event").await?;
         if let Some(choice) = self.apply(event).await? {
-            self.rows.db.query("ROLLBACK TO anabranch_event").await?;
+            let ended = "`apply` has failed, and has ended the transaction; it must neither commit nor roll back";
+            let rolled_back = self.rows.db.query("ROLLBACK TO anabranch_event").await;
+            rolled_back.inspect_err(|_| self.of.monitor.show(event.problem(ended)))?;
             let Event { dot, stream, kind, .. } = event;
             tracing::warn!(%dot, stream, kind, "a projection leaves out an event that has failed");
             if let OnError::Park(reason) = choice {

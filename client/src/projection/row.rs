@@ -93,6 +93,9 @@ impl<'a, D: Database> Rows<'a, D> {
             self.db.query(&delete).await?;
         }
         if is_empty {
+            self.db
+                .query(&format!("DELETE FROM anabranch_cursors WHERE name = '{name}:gap'"))
+                .await?;
             self.db.reset().await?;
         }
         self.commit().await
@@ -143,6 +146,15 @@ impl<'a, D: Database> Rows<'a, D> {
             }
             names.push(checked("successor", next)?.to_owned());
         }
+    }
+
+    /// Records that retention has deleted events before they were applied.
+    pub(super) async fn note_gap(&mut self) -> Result<(), D::Error> {
+        self.insert(&format!("{}:gap", self.of.name), "", IfKnown::Keep).await.map(drop)
+    }
+
+    pub(super) async fn has_gap(&mut self) -> Result<bool, D::Error> {
+        Ok(self.find(&format!("{}:gap", self.of.name)).await?.is_some())
     }
 
     async fn find(&mut self, row: &str) -> Result<Option<String>, D::Error> {

@@ -1,6 +1,7 @@
 //! The lag and the problem of a projection that runs, for the application and for the store.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use anabranch_proto::v1::{ReportRequest, WorkerKind, WorkerProblem};
@@ -25,15 +26,37 @@ pub struct ProjectionStatus {
     pub parked: u64,
 }
 
-/// Shared by all clones of a projection. The lag grows from the instant on.
+const GAP: &str = "retention has deleted events before they were applied; rebuild the projection, or delete its row \
+    NAME:gap in anabranch_cursors";
+
+/// Shared by all clones of a projection.
 #[derive(Clone, Default)]
-pub(super) struct Monitor(Arc<Mutex<(ProjectionStatus, Option<Instant>)>>, Arc<Notify>);
+pub(super) struct Monitor(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    /// The lag grows from the instant on.
+    status: Mutex<(ProjectionStatus, Option<Instant>)>,
+    commits: Notify,
+    has_gap: AtomicBool,
+    reporter: OnceLock<Reporter>,
+}
 
 impl Monitor {
     pub(super) fn status(&self) -> ProjectionStatus {
-        let (status, since) = self.0.lock().clone();
+        let (status, since) = self.0.status.lock().clone();
         let lag = since.map_or(Duration::ZERO, |since| status.lag + since.elapsed());
-        ProjectionStatus { lag, ..status }
+        let gap =
+            self.has_gap().then(|| WorkerProblem { reason: GAP.to_owned(), ..Default::default() });
+        ProjectionStatus { lag, problem: status.problem.or(gap), ..status }
+    }
+
+    pub(super) fn has_gap(&self) -> bool {
+        self.0.has_gap.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_gap(&self, has_gap: bool) {
+        self.0.has_gap.store(has_gap, Ordering::Relaxed);
     }
 
     /// Notes the time of the oldest event that waits.
@@ -41,38 +64,38 @@ impl Monitor {
         #[expect(clippy::disallowed_methods, reason = "the time decides nothing")]
         let now = SystemTime::now();
         let written = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms);
-        let (status, since) = &mut *self.0.lock();
+        let (status, since) = &mut *self.0.status.lock();
         (status.lag, *since) =
             (now.duration_since(written).unwrap_or_default(), Some(Instant::now()));
     }
 
     /// Notes that changes of an unknown age wait.
     pub(super) fn behind(&self) {
-        self.0.lock().1.get_or_insert_with(Instant::now);
+        self.0.status.lock().1.get_or_insert_with(Instant::now);
     }
 
     pub(super) fn caught_up(&self) {
-        let (status, since) = &mut *self.0.lock();
+        let (status, since) = &mut *self.0.status.lock();
         (status.lag, *since) = (Duration::ZERO, None);
     }
 
     /// Wakes those who wait for the read model in this process.
     pub(super) fn committed(&self) {
-        self.1.notify_waiters();
+        self.0.commits.notify_waiters();
     }
 
     /// Returns a future that ends at the first commit after this call.
     pub(super) fn next_commit(&self) -> Notified<'_> {
-        self.1.notified()
+        self.0.commits.notified()
     }
 
     pub(super) fn count_parked(&self, parked: u64) {
-        self.0.lock().0.parked = parked;
+        self.0.status.lock().0.parked = parked;
     }
 
     /// Sets the problem, and logs it unless it is known.
     pub(super) fn show(&self, problem: WorkerProblem) {
-        if self.0.lock().0.problem.replace(problem.clone()).as_ref() != Some(&problem) {
+        if self.0.status.lock().0.problem.replace(problem.clone()).as_ref() != Some(&problem) {
             let WorkerProblem { reason, stream, r#type: kind, .. } = problem;
             tracing::warn!(reason, stream, kind, "a projection does not go on");
         }
@@ -83,44 +106,56 @@ impl Monitor {
     }
 
     pub(super) fn clear(&self) {
-        self.0.lock().0.problem = None;
+        self.0.status.lock().0.problem = None;
     }
 
-    /// Runs `work`, and meanwhile reports the status to the store.
-    pub(super) async fn report_during<E>(
-        &self,
-        client: &Client,
-        (name, category): (&str, &str),
-        work: impl Future<Output = Result<(), E>>,
-    ) -> Result<(), E> {
-        let named = ReportRequest {
+    fn report(&self, (name, category): (&str, &str)) -> ReportRequest {
+        let ProjectionStatus { lag, problem, parked } = self.status();
+        ReportRequest {
             kind: WorkerKind::Projection.into(),
             name: name.to_owned(),
             category: category.to_owned(),
+            lag_ms: lag.as_nanos().div_ceil(1_000_000) as u64,
+            problem,
+            parked,
             ..ReportRequest::default()
-        };
-        let report = || {
-            let ProjectionStatus { lag, problem, parked } = self.status();
-            ReportRequest {
-                lag_ms: lag.as_nanos().div_ceil(1_000_000) as u64,
-                problem,
-                parked,
-                ..named.clone()
-            }
-        };
-        let reporter = client.reporter();
-        let mut farewell = Farewell(Some((reporter.clone(), named.clone())));
-        let ended = tokio::select! {
+        }
+    }
+
+    fn reporter(&self, client: &Client) -> &Reporter {
+        self.0.reporter.get_or_init(|| client.reporter())
+    }
+
+    /// Runs `work`, and meanwhile reports the status to the store, under a name and a category.
+    pub(super) async fn report_beside<T>(
+        &self,
+        client: &Client,
+        named: (&str, &str),
+        work: impl Future<Output = T>,
+    ) -> T {
+        tokio::select! {
             biased;
             ended = work => ended,
-            never = reporter.keep_reporting(report) => match never {},
-        };
+            never = self.reporter(client).keep_reporting(|| self.report(named)) => match never {},
+        }
+    }
+
+    /// Does the same for a run of the projection, and also reports its end.
+    pub(super) async fn report_during<E>(
+        &self,
+        client: &Client,
+        named: (&str, &str),
+        work: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        let reporter = self.reporter(client);
+        let mut farewell = Farewell(Some((reporter.clone(), self.report(named))));
+        let ended = self.report_beside(client, named, work).await;
         if ended.is_err() {
             farewell.0 = None;
-            if self.status().problem.is_none() {
+            if self.0.status.lock().0.problem.is_none() {
                 self.say("it has ended with an error; see the log of the application");
             }
-            reporter.report(report()).await;
+            reporter.report(self.report(named)).await;
         }
         ended
     }

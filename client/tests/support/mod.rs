@@ -232,7 +232,12 @@ pub fn caught_up(end: &[(&str, u64)]) -> v1::ReadResponse {
     frame(Frame::CaughtUp(CaughtUp {}), end)
 }
 fn frame(frame: Frame, end: &[(&str, u64)]) -> v1::ReadResponse {
-    v1::ReadResponse { frame: Some(frame), cursor: cursor(end).encode(), session_token: token(end) }
+    v1::ReadResponse {
+        frame: Some(frame),
+        cursor: cursor(end).encode(),
+        session_token: token(end),
+        gap: String::new(),
+    }
 }
 
 pub const SHORT: Duration = Duration::from_millis(400);

@@ -1,6 +1,6 @@
 //! Refusals and settings of consumer groups.
 
-use anabranch_core::groups::{GroupRefused, Settings, Why};
+use anabranch_core::groups::{GroupRefused, Settings, UNLIMITED, Why};
 
 use super::{ConvertError, Problem};
 use crate::v1;
@@ -62,7 +62,7 @@ impl From<Settings> for v1::GroupSettings {
             filter: Some(v1::Filter { types, stream_prefixes, ..Default::default() }),
             regional: is_regional,
             timeout_ms: timeout.as_millis().try_into().unwrap_or(u32::MAX),
-            attempts,
+            attempts: if attempts == UNLIMITED { 0 } else { attempts },
         }
     }
 }

@@ -280,6 +280,14 @@ bugs! {
     HeldEventsForgotten = "held-events-forgotten",
     /// Settling an event also settles all earlier ones of its origin (law of groups).
     SettlesAllBefore = "settles-all-before",
+    /// A group without a limit parks an event after 10 attempts (law of workers).
+    ParksByDefault = "parks-by-default",
+    /// A wider filter never gets the events that the group has passed (law of workers).
+    WiderFilterSkips = "wider-filter-skips",
+    /// A receipt from before a wider filter passes events that this filter wants (law of groups).
+    OldReceiptPassesNewEvents = "old-receipt-passes-new-events",
+    /// Only the first part of a long backlog is read again from the log (law of groups).
+    RestOfBacklogForgotten = "rest-of-backlog-forgotten",
     /// A failed event comes again at once (law of groups).
     RetryWithoutPause = "retry-without-pause",
     /// A new leader hands out an event before the end of the delay that a member has chosen (law of groups).
@@ -436,6 +444,8 @@ impl Bug {
         Self::SettlesDuringHandOver,
         Self::AnyRegionSettles,
         Self::SettledOnItsWayMissed,
+        Self::OldReceiptPassesNewEvents,
+        Self::RestOfBacklogForgotten,
     ];
 
     /// Bugs about deleting objects. The random model of the crate `anabranch-log` finds them: it also clones regions.

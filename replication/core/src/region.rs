@@ -67,7 +67,7 @@ use crate::digest::Digest;
 use crate::event::{EventRef, Request, RequestRef};
 use crate::fingerprint::{self, Buckets};
 use crate::format::Format;
-use crate::groups::{Groups, Record, delay_in};
+use crate::groups::{Groups, Record, Retries};
 use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::residency::{Rule, Rules};
@@ -526,8 +526,8 @@ impl Region {
             }
             Some(Group(name)) => {
                 if let Ok(record) = Record::read(event.kind, event.payload) {
-                    let delay = delay_in(event.metadata());
-                    self.groups.take(name, record, &dot, bundle.stamp(), delay);
+                    let retries = Retries::read(event.metadata());
+                    self.groups.take(name, record, &dot, bundle.stamp(), retries);
                 }
             }
             Some(Regions) => {

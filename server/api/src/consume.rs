@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::groups::{HELD_MAX, POSTPONED_MAX, Receipt, Request};
+use anabranch_core::groups::{HELD_MAX, POSTPONED_MAX, Receipt, Request, Settings};
 use anabranch_core::{Dot, Refusal, Region, RegionName, SessionToken};
 use anabranch_engine::gateway::forward::passed_on;
 use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
@@ -122,7 +122,7 @@ impl Api {
                 .shards()
                 .iter()
                 .any(|any| any.state().region(Region::began_with_safe_defaults));
-        let pass_of_fill = Arc::clone(&pass);
+        let (pass_of_fill, types) = (Arc::clone(&pass), settings.types.clone());
         let filling =
             Filling { state, settings, pass: pass_of_fill, takes_stored, identifies, if_withheld };
         let Filled { deliveries, deleted, returned, withheld } =
@@ -131,10 +131,14 @@ impl Api {
             return Err(refusal_status(Refusal::no_leader("the permissions have just changed")));
         }
         answer.deliveries = deliveries;
-        if upcast {
-            let events = answer.deliveries.iter_mut().map(|one| &mut one.event);
-            let (stored, places): (_, Vec<_>) =
-                events.filter_map(|place| Some((*place.take()?, place))).unzip();
+        // An event that the filter selects by its upcasters comes with a type that the member knows.
+        let converts = |event: &mut Box<v1::RecordedEvent>| {
+            upcast || !(types.is_empty() || types.contains(&event.r#type))
+        };
+        let events = answer.deliveries.iter_mut().map(|one| &mut one.event);
+        let (stored, places): (Vec<_>, Vec<_>) =
+            events.filter_map(|place| Some((*place.take_if(converts)?, place))).unzip();
+        if !stored.is_empty() {
             for (place, event) in places.into_iter().zip(self.upcast(shard, stored).await?) {
                 *place = Some(Box::new(event));
             }
@@ -247,9 +251,6 @@ impl Api {
             let forged = forged.map_err(refusal_status)?;
             request.held.retain(|receipt| !forged.contains(&receipt.dot));
         }
-        let timeout = shard
-            .state()
-            .region(|region| named(region, &group).map(|group| group.settings().timeout))?;
         let taken = match seize {
             None => self.gateway.claim(shard, &group, &request, until).await,
             Some(dot) => self
@@ -261,6 +262,11 @@ impl Api {
         let taken = taken.map_err(|error| match error {
             ClaimError::Refused(refusal) => refusal_status(refusal),
             ClaimError::Store(error) => of_read(error.into()),
+        })?;
+        let (timeout, attempts, gap) = shard.state().region(|region| {
+            let group = named(region, &group)?;
+            let Settings { timeout, attempts, .. } = group.settings();
+            Ok::<_, Status>((*timeout, *attempts, group.gap().unwrap_or_default().to_owned()))
         })?;
         let delivery = |(receipt, one): (_, &Receipt)| v1::Delivery {
             event: None,
@@ -276,6 +282,8 @@ impl Api {
         let answer = v1::FetchResponse {
             deliveries: Receipt::encode_all(&taken).zip(&taken).map(delivery).collect(),
             timeout_ms: short_ms(timeout),
+            attempts,
+            gap,
             session_token: SessionToken { context: seen }.encode(),
         };
         Ok((answer, taken))

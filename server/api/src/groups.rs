@@ -1,6 +1,8 @@
 //! The service `anabranch.v1.Groups`: what operators ask for. [`super::consume`] has the calls of members.
 
+mod history;
 mod shards;
+mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +11,9 @@ use std::time::Duration;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::{Rule, of_group};
 use anabranch_core::event::category;
-use anabranch_core::groups::{self, Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, Why};
+use anabranch_core::groups::{
+    self, Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, UNLIMITED, Why,
+};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Cursor, Dot, Event, ReadOrder, Refusal, RegionName, SessionToken};
 use anabranch_engine::gateway::cursors::stamped;
@@ -36,7 +40,8 @@ use super::refusal::of_read;
 use super::rules::in_each;
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-const ATTEMPTS_DEFAULT: u32 = 10;
+/// Time before which no event was written, in milliseconds since 1970. A caller who names an earlier one means seconds.
+const EARLIEST_MS: u64 = 100_000_000_000;
 /// Longest wait for a record that another node has written.
 const ARRIVAL_MS: u32 = 500;
 /// Most failing events in a description.
@@ -60,7 +65,8 @@ impl Groups for Api {
             count_losers,
         } = request.get_ref();
         check_group("group", name).map_err(Failed::from)?;
-        let settings = &self.group_settings(settings.clone().unwrap_or_default())?;
+        let asked = settings.clone().unwrap_or_default();
+        let settings = &self.group_settings(asked.clone())?;
         check_member(&call.pass, settings)?;
         let seen = self.await_session_in_all(session_token.clone()).await?;
         // A group that exists stays where it is.
@@ -83,8 +89,10 @@ impl Groups for Api {
             after.merge(&self.place(shard, start.clone().unwrap_or_default()).await?);
         }
         let first = self.gateway.shards().first();
+        let fits = |known: &Settings| history::fits(known, settings, &asked);
+        let has_fitted = history::has_fitted(first, name, fits).await?;
         let start = |region: &Region| match region.groups().named(name) {
-            Ok(known) if known.settings() == settings => Ok(None),
+            Ok(known) if has_fitted || fits(known.settings()) => Ok(None),
             Ok(_) => Err(refusal_status(Why::Exists.of(name, None).into())),
             Err(_) => Ok(Some(Record::Started {
                 number: region.groups().next_number(name),
@@ -94,10 +102,11 @@ impl Groups for Api {
             })),
         };
         let attempt = Attempt::default();
-        let mut created = self.write_record(first, call, name, attempt, seen.clone(), start).await;
+        let mut created =
+            self.write_record(first, call, name, (attempt, false), seen.clone(), start).await;
         // Another region may have created the group meanwhile.
         if created.is_err() && first.state().region(|region| region.groups().named(name).is_ok()) {
-            created = self.write_record(first, call, name, attempt, seen, start).await;
+            created = self.write_record(first, call, name, (attempt, false), seen, start).await;
         }
         self.copy_group(call, name, created?).await
     }
@@ -108,8 +117,14 @@ impl Groups for Api {
     ) -> Result<Response<v1::GroupChanged>, Status> {
         super::retried::admit(&mut request)?;
         let call = &self.call_of(&request);
-        let v1::ChangeGroupRequest { group: name, change, session_token, id, first_sent_ms_ago } =
-            request.get_ref();
+        let v1::ChangeGroupRequest {
+            group: name,
+            change,
+            session_token,
+            id,
+            first_sent_ms_ago,
+            drop_parked,
+        } = request.get_ref();
         let attempt = wire::read_attempt(id, *first_sent_ms_ago).map_err(Failed::from)?;
         check_group("group", name).map_err(Failed::from)?;
         let seen = self.await_session_in_all(session_token.clone()).await?;
@@ -123,6 +138,9 @@ impl Groups for Api {
                 .await;
         }
         self.await_group(shards.first(), name).await?;
+        if let Some(Asked::Update(update)) = change {
+            return self.update_group(call, name, update, attempt, seen).await;
+        }
         let is_concerned = |shard: &&Shard| {
             let concerns =
                 |asked| shard.state().region(|region| concerns(shard, region, name, asked));
@@ -146,6 +164,17 @@ impl Groups for Api {
                 }
             }
         }
+        let keeps_parked =
+            !drop_parked && matches!(change, Some(Asked::Reset(_) | Asked::Delete(_)));
+        // The first shard's home checks for itself, and recognises a retry before that.
+        for shard in
+            concerned.iter().filter(|shard| keeps_parked && shard.id() != shards.first().id())
+        {
+            let after = matches!(change, Some(Asked::Reset(_))).then_some(&after);
+            shard.state().region(|region| {
+                named(region, name)?.check_parked(after, "drop_parked").map_err(refusal_status)
+            })?;
+        }
         if let Some(Asked::Reset(start)) = change {
             let settings = shards
                 .first()
@@ -157,7 +186,8 @@ impl Groups for Api {
         let first = shards.first();
         if matches!(asked, Asked::Reset(_) | Asked::Delete(_)) && concerned[0].id() == first.id() {
             let record = |region: &Region| record_for(region, name, asked.clone(), after);
-            let changed = self.write_record(first, call, name, attempt, seen, record).await?;
+            let changed =
+                self.write_record(first, call, name, (attempt, keeps_parked), seen, record).await?;
             return self.copy_group(call, name, changed).await;
         }
         in_each(concerned, |shard| {
@@ -167,7 +197,7 @@ impl Groups for Api {
             {
                 events.retain(|dot| is_in(shard, dot));
             }
-            self.write_record(shard, call, name, attempt, seen.clone(), move |region| {
+            self.write_record(shard, call, name, (attempt, false), seen.clone(), move |region| {
                 record_for(region, name, asked, Context::new())
             })
         })
@@ -194,10 +224,11 @@ impl Groups for Api {
         for shard in shards.iter().skip(1) {
             shard.state().region(|region| {
                 for listed in &mut groups {
-                    listed.parked += region
+                    region
                         .groups()
                         .named(&listed.group)
-                        .map_or(0, |group| group.parked().count() as u64);
+                        .iter()
+                        .for_each(|part| add_to(listed, part));
                 }
             });
         }
@@ -343,7 +374,8 @@ impl Api {
             stream_prefixes: filter.stream_prefixes,
             is_regional: wire.regional,
             timeout: wire::duration(wire.timeout_ms.into()).unwrap_or(TIMEOUT_DEFAULT),
-            attempts: if wire.attempts == 0 { ATTEMPTS_DEFAULT } else { wire.attempts },
+            attempts: if wire.attempts == 0 { UNLIMITED } else { wire.attempts },
+            is_paused: false,
             foreign: String::new(),
         };
         at_most("filter", "bytes", groups::FILTER_BYTES, settings.filter_bytes())
@@ -357,6 +389,12 @@ impl Api {
         match start.from {
             None => Ok(Context::new()),
             Some(From::End(_)) => Ok(state.frontier()),
+            Some(From::UnixMs(early @ 1..EARLIEST_MS)) => Err(invalid(
+                "unix_ms",
+                "is before 1974; it counts milliseconds, not seconds",
+                EARLIEST_MS,
+                early,
+            )),
             Some(From::UnixMs(unix_ms)) => blocking(move || before_time(&*state, unix_ms))
                 .await
                 .map_err(|error| of_read(error.into())),
@@ -373,13 +411,13 @@ impl Api {
     }
 
     /// Appends the record that `make` returns. There is none if the group is as wanted already. A start has the
-    /// place for all shards.
+    /// place for all shards. With `keeps_parked`, the record is refused if it would drop parked events.
     async fn write_record(
         &self,
         shard: &Shard,
         call: &Call,
         name: &str,
-        attempt: Attempt,
+        (attempt, keeps_parked): (Attempt, bool),
         seen: Context,
         make: impl FnOnce(&Region) -> Result<Option<Record>, Status>,
     ) -> Result<v1::GroupChanged, Status> {
@@ -402,6 +440,7 @@ impl Api {
             metadata = group_place(after);
             *after = after.of_shard(shard.id());
         }
+        metadata.extend(keeps_parked.then(|| (groups::KEEPS_PARKED.to_owned(), String::new())));
         let append = Append {
             seen: held,
             ..attempt.of(vec![Event { metadata, ..record.event(name) }]).into()
@@ -439,7 +478,11 @@ fn concerns(shard: &Shard, region: &Region, name: &str, asked: &Asked) -> bool {
         Asked::Replay(Parked { events }) | Asked::Drop(Parked { events }) => {
             events.is_empty() || events.iter().any(|dot| is_in(shard, dot))
         }
-        Asked::Reset(_) | Asked::HandOver(_) | Asked::TakeOver(_) => true,
+        Asked::Reset(_)
+        | Asked::HandOver(_)
+        | Asked::TakeOver(_)
+        | Asked::Update(_)
+        | Asked::AcceptGap(_) => true,
     }
 }
 
@@ -511,6 +554,8 @@ fn record_for(
         Asked::Replay(which) => Record::Changed { start, change: Change::Replay(dots(which)?) },
         Asked::Drop(which) => Record::Changed { start, change: Change::Drop(dots(which)?) },
         Asked::Delete(_) => Record::Deleted { number },
+        Asked::AcceptGap(_) => group.changed(Change::AcceptGap),
+        Asked::Update(_) => unreachable!("an update takes another way"),
     }))
 }
 
@@ -520,7 +565,15 @@ fn summary(name: &str, group: &Group) -> v1::GroupSummary {
         settings: Some(group.settings().clone().into()),
         home: group.home().region.to_string(),
         parked: group.parked().count() as u64,
+        paused: group.settings().is_paused,
+        gap: group.gap().unwrap_or_default().to_owned(),
     }
+}
+
+/// Adds the part of a group that is in a further shard.
+fn add_to(summary: &mut v1::GroupSummary, part: &Group) {
+    summary.parked += part.parked().count() as u64;
+    part.gap().iter().for_each(|stream| summary.gap = (*stream).to_owned());
 }
 
 fn describe(
@@ -545,8 +598,8 @@ fn describe(
     }
     let after = asked.parked_after.clone().map(Dot::try_from).transpose()?;
     let mut parked: Vec<_> = copies.iter().flat_map(Group::parked).collect();
-    answer.summary =
-        Some(v1::GroupSummary { parked: parked.len() as u64, ..summary(&asked.group, &copies[0]) });
+    let summary = answer.summary.insert(summary(&asked.group, &copies[0]));
+    copies[1..].iter().for_each(|part| add_to(summary, part));
     parked.retain(|(dot, _)| Some(*dot) > after.as_ref());
     parked.sort_unstable_by_key(|(dot, _)| *dot);
     parked.truncate(page_size(asked.parked_limit)?);

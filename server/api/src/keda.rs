@@ -111,6 +111,9 @@ impl Api {
         let (group, members) = state.region(|region| {
             named(region, name).map(|group| (group.clone(), region.membership().clone()))
         })?;
+        if group.settings().is_paused {
+            return Ok(0);
+        }
         let here = self.gateway.dispatcher_of(&group);
         let lag = pass.account.long_work(move |_| {
             Lag::of_writers(&*state, &group, LAG_STEPS, |writer| {
@@ -118,9 +121,7 @@ impl Api {
             })
         });
         let lag = lag.await.map_err(|error| of_read(error.into()))?;
-        // Without a member, the group never moves past events that are not for it.
-        let is_passing = lag.is_partial && lag.withheld == 0;
         // No member in this region can handle a withheld event.
-        Ok((lag.events - lag.withheld).max(is_passing.into()))
+        Ok(lag.events - lag.withheld)
     }
 }

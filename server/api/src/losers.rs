@@ -54,7 +54,7 @@ pub(super) fn check_no_group(shard: &Shard, name: &str) -> Result<(), Status> {
 }
 
 /// Returns true if a group may have streams of a category, or of a pattern.
-fn overlaps(group: &Settings, name: &str) -> bool {
+pub(super) fn overlaps(group: &Settings, name: &str) -> bool {
     let (start, has_category) = match name.strip_suffix('*') {
         Some(start) => (start, group.category.starts_with(start)),
         None => (name, group.category == name),

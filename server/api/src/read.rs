@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_base::env::blocking;
 use anabranch_base::traces::{Span, TraceParent};
 use anabranch_core::atlas::access::Rule;
 use anabranch_core::context::Scope;
@@ -10,7 +11,7 @@ use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
 };
 use anabranch_core::query::{Item, Query, Within};
-use anabranch_core::{Context, Cursor, ReadOrder, SessionToken};
+use anabranch_core::{Context, Cursor, ReadOrder, SessionToken, retention};
 use anabranch_engine::gateway::cursors::stamped;
 use anabranch_engine::gateway::read::{NotRead, Plain, Reading, covering, reveal};
 use anabranch_engine::gateway::validate::{check_name, check_query};
@@ -26,7 +27,7 @@ use anabranch_proto::v1::read_response::{
     Batch, CaughtUp, FellBehind, Frame as WireFrame, Heartbeat,
 };
 use anabranch_views::read::{
-    Content, Delivered, Direction, Filter, Frame, From, Run, Spec, Target,
+    Content, Delivered, Direction, Filter, Frame, From, Run, Spec, TRUNCATED, Target, truncation,
 };
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -49,6 +50,8 @@ pub(super) struct Extras {
     with_sources: bool,
     with_producers: bool,
     without_losers: bool,
+    /// Filter of a reader that gets deletions as events.
+    truncations: Option<Arc<Filter>>,
 }
 
 impl Api {
@@ -88,7 +91,13 @@ impl Api {
         let first =
             (with_cursor && is_backwards).then(|| self.end_of(&spec, &scope)).transpose()?;
         let with_producers = pass.may(&Rule::OPERATE);
-        let extras = Extras { scope, annotating, with_sources, with_producers, without_losers };
+        let reader = pass.permissions().cloned();
+        let truncations = spec
+            .filter
+            .with_truncations
+            .then(|| Arc::new(Filter { reader, ..spec.filter.clone() }));
+        let extras =
+            Extras { scope, annotating, with_sources, with_producers, without_losers, truncations };
         let follows = spec.follow;
         if follows {
             self.gateway.check_not_sealed().map_err(refusal_status)?;
@@ -181,7 +190,10 @@ impl Api {
                 match next {
                     Ok(Some((frame, payloads))) => {
                         match answer(frame, payloads, api.gateway.shards(), extras).await {
-                            Ok(answer) => Some((Ok(answer), Some(reader))),
+                            Ok(answer) => {
+                                let gap = reader.take_gap().unwrap_or_default();
+                                Some((Ok(v1::ReadResponse { gap, ..answer }), Some(reader)))
+                            }
                             Err(status) => Some((Err(status), None)),
                         }
                     }
@@ -256,7 +268,11 @@ impl Api {
             from: from(request.from, direction)?,
             max_events: Some(request.max_events).filter(|events| *events > 0),
             follow: request.follow,
-            filter: Filter { query, ..self.filter(request.filter.unwrap_or_default())? },
+            filter: Filter {
+                query,
+                with_truncations: request.with_truncations,
+                ..self.filter(request.filter.unwrap_or_default())?
+            },
             session: session.context,
             session_wait: self.session_wait(request.session_deadline_ms),
             runs: request.runs,
@@ -298,6 +314,7 @@ impl Api {
         Ok(Filter {
             times,
             with_settings: false,
+            with_truncations: false,
             reader: None,
             query: Query::default(),
             type_test: None,
@@ -370,6 +387,10 @@ pub(super) async fn answer(
         }
         _ => Vec::new(),
     };
+    let truncations = match (&frame.content, extras.truncations) {
+        (Content::Batch(events), Some(filter)) => truncations_in(shards, events, filter).await?,
+        _ => Vec::new(),
+    };
     frame.cursor = frame.cursor.map(|cursor| cursor.with_scope(extras.scope));
     let mut response = response(frame, payloads);
     if let Some(WireFrame::Batch(batch)) = &mut response.frame {
@@ -379,8 +400,34 @@ pub(super) async fn answer(
         for (event, source) in batch.events.iter_mut().zip(sources) {
             add_source(event, source);
         }
+        for (nth, json) in truncations {
+            (batch.events[nth].r#type, batch.events[nth].payload) =
+                (TRUNCATED.to_owned(), json.into());
+        }
     }
     Ok(response)
+}
+
+/// Returns the places of the records of deletions among these events, each with the payload that the reader gets instead.
+#[anabranch_base::boxed]
+async fn truncations_in(
+    shards: &Shards,
+    events: &[Delivered],
+    filter: Arc<Filter>,
+) -> Result<Vec<(usize, String)>, Status> {
+    let mut found = Vec::new();
+    let records = events
+        .iter()
+        .enumerate()
+        .filter(|(_, one)| one.event.event.stream.starts_with(retention::PREFIX));
+    for (nth, Delivered { event, .. }) in records {
+        let state = Arc::clone(shards.get(event.origin().shard)?.state());
+        let (record, filter) = (event.clone(), Arc::clone(&filter));
+        let json =
+            blocking(move || truncation(&*state, &record, |stream| filter.may_have(stream))).await;
+        found.extend(json.map_err(|error| of_read(error.into()))?.map(|json| (nth, json)));
+    }
+    Ok(found)
 }
 
 fn response(frame: Frame, payloads: Vec<Plain>) -> v1::ReadResponse {
@@ -404,6 +451,7 @@ fn response(frame: Frame, payloads: Vec<Plain>) -> v1::ReadResponse {
         frame: Some(content),
         cursor: frame.cursor.map(|cursor| cursor.encode()).unwrap_or_default(),
         session_token: frame.token.encode(),
+        gap: String::new(),
     }
 }
 

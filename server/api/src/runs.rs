@@ -128,6 +128,7 @@ pub(super) fn encode(
         out.nested(1, size, |out| written = runs.iter().try_for_each(|run| run.write(out)));
         out.bytes(5, &response.cursor);
         out.bytes(6, &response.session_token);
+        out.bytes(7, response.gap.as_bytes());
     });
     written.map(|()| out)
 }
@@ -171,6 +172,7 @@ mod tests {
             frame: Some(Frame::Batch(batch)),
             cursor: "cursor".into(),
             session_token: "token".into(),
+            gap: "cart-1".into(),
         };
         let runs = vec![run(0, 0, 0), run(3, 60, 500)];
         for order in [ReadOrder::Regional, ReadOrder::Global] {

@@ -46,7 +46,7 @@ impl Api {
             Selection::declared(&json.to_bytes().unwrap_or_default(), &call.pass)
                 .map_err(|error| invalid(DECLARED, &error.to_string(), 0, 0))
         });
-        let SavepointRequest { name, cursor, session_token } = request.into_inner();
+        let SavepointRequest { name, cursor, session_token, skip_parked } = request.into_inner();
         call.pass.check_some(&Verb::Consume.on(Streams::ALL)).map_err(refusal_status)?;
         let stream = [SAVEPOINT_PREFIX, check_group("name", &name).map_err(Failed::from)?].concat();
         let shard = self.gateway.shards().first();
@@ -69,7 +69,7 @@ impl Api {
                 session_token: token_of(shard, target, seen).await,
             });
         }
-        Cursor::decode(cursor.clone())
+        let place = Cursor::decode(cursor.clone())
             .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
         let pass = Arc::clone(&call.pass);
         let mut metadata = pass.authorship();
@@ -80,6 +80,12 @@ impl Api {
         let mut action = format!("save savepoint {name}");
         if let Some(group) = group {
             self.enter_to_look(shard, &pass, &group, Default::default()).await?;
+            for shard in self.gateway.shards().iter().filter(|_| !skip_parked) {
+                shard.state().region(|region| {
+                    let group = named(region, &group)?;
+                    group.check_parked(Some(&place.context), "skip_parked").map_err(refusal_status)
+                })?;
+            }
             let selection = shard.state().region(|region| {
                 named(region, &group).map(|known| Selection::of(&group, known.settings()))
             })?;

@@ -103,7 +103,7 @@ impl Api {
         if old.is_all() || old == scope {
             return Ok(());
         }
-        let mut wanted = spec.filter.clone();
+        let mut wanted = Filter { with_truncations: false, ..spec.filter.clone() };
         let older = if scope.is_upcast() || old.is_upcast() {
             self.older_types(&spec.target, &spec.filter, &mut 0).await?
         } else {

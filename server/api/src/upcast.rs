@@ -12,7 +12,7 @@ use anabranch_engine::gateway::read::withheld_type;
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::refusal_status;
 use anabranch_proto::v1::RecordedEvent;
-use anabranch_views::read::Filter;
+use anabranch_views::read::{Filter, TRUNCATED};
 use tonic::Status;
 
 use super::Api;
@@ -67,7 +67,7 @@ impl Api {
                     event.r#type = kind.to_owned();
                     event.payload = payload.into();
                 }
-                is_wanted
+                is_wanted || event.r#type == TRUNCATED
             });
             events
         })

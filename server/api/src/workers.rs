@@ -15,11 +15,13 @@ use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1::workers_server::Workers;
 use anabranch_proto::v1::{self, Worker, WorkerKind, WorkerProblem};
 use anabranch_views::read::groups::{Lag, by_dots};
+use anabranch_views::schemas::Lineage;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::groups::{check_member, named, sees};
+use super::losers::overlaps;
 use super::refusal::of_read;
 
 const LIST: &str = "/anabranch.v1.Workers/List";
@@ -166,6 +168,7 @@ fn groups(shards: &[Shard], pass: &Pass, unix_ms: u64) -> Result<Vec<Worker>, St
                 add(worker, shard, &group, unix_ms).map_err(|error| of_read(error.into()))?;
             }
         }
+        add_missed_types(worker, &shards[0]).map_err(|error| of_read(error.into()))?;
     }
     Ok(workers)
 }
@@ -177,18 +180,57 @@ fn add(worker: &mut Worker, shard: &Shard, group: &Group, unix_ms: u64) -> Resul
     worker.lag_ms = worker.lag_ms.max(age_ms);
     *worker.lag_events.get_or_insert(0) += lag.events;
     worker.parked += group.parked().count() as u64;
-    if group.is_full() {
-        let reason = "too many events are parked; replay or drop them".to_owned();
-        worker.problem = Some(WorkerProblem { reason, ..WorkerProblem::default() });
-    } else if let Some((dot, failed)) = group.failing().next().filter(|_| worker.problem.is_none())
-    {
+    if worker.problem.is_none() {
+        worker.problem = problem_of(shard, &worker.name, group)?;
+    }
+    Ok(())
+}
+
+/// Returns the gravest reason why a group in one shard does not handle all of its events.
+fn problem_of(
+    shard: &Shard,
+    name: &str,
+    group: &Group,
+) -> Result<Option<WorkerProblem>, StoreError> {
+    let reason = if group.is_full() {
+        "too many events are parked; replay or drop them".to_owned()
+    } else if let Some(stream) = group.gap() {
+        format!(
+            "retention has deleted events of {stream} before they were handled; `anabranch groups accept-gap {name}` ends this report"
+        )
+    } else if group.settings().is_paused {
+        format!("it is paused; `anabranch groups resume {name}` lets it continue")
+    } else if let Some((dot, failed)) = group.failing().next() {
         let mut names = by_dots(shard.state().store(), vec![dot.clone()], |one| {
             (one.event.stream.to_string(), one.event.kind.to_string())
         })?;
         let names = names.remove(dot).filter(|(stream, _)| group.settings().has(stream));
         let (stream, r#type) = names.unwrap_or_default();
         let reason = format!("{}; `anabranch groups park` lets its stream continue", failed.reason);
-        worker.problem = Some(WorkerProblem { reason, dot: Some(dot.into()), stream, r#type });
+        return Ok(Some(WorkerProblem { reason, dot: Some(dot.into()), stream, r#type }));
+    } else {
+        return Ok(None);
+    };
+    Ok(Some(WorkerProblem { reason, ..WorkerProblem::default() }))
+}
+
+/// Adds the types that upcasters make of a group's types, and that its filter lacks.
+fn add_missed_types(worker: &mut Worker, first: &Shard) -> Result<(), StoreError> {
+    let settings = first
+        .state()
+        .region(|region| Some(region.groups().named(&worker.name).ok()?.settings().clone()));
+    let Some(settings) = settings.filter(|it| it.keeps_order() && !it.types.is_empty()) else {
+        return Ok(());
+    };
+    let lineage = Lineage::of(&**first.state(), &settings.category)?;
+    worker.missed_types =
+        Vec::from_iter(lineage.missed(&settings.types, |name| overlaps(&settings, name)));
+    if let Some(kind) = worker.missed_types.last() {
+        let reason = format!(
+            "it gets no events of the newer type {kind}; `anabranch groups update {} --add-type {kind}` adds them",
+            worker.name
+        );
+        worker.problem.get_or_insert(WorkerProblem { reason, ..WorkerProblem::default() });
     }
     Ok(())
 }

@@ -82,6 +82,13 @@ pub(crate) fn data(json: &str) -> String {
 
 fn frame(encoded: Bytes) -> Result<String, Status> {
     let response: v1::ReadResponse = decoded(encoded)?;
+    let gap = Some(&response.gap).filter(|stream| !stream.is_empty());
+    let gap =
+        gap.map(|stream| format!("event: gap\n{}", data(&json!({ "stream": stream }).to_string())));
+    Ok(gap.unwrap_or_default() + &content(response)?)
+}
+
+fn content(response: v1::ReadResponse) -> Result<String, Status> {
     let (name, blocked_by) = match response.frame {
         Some(Frame::Batch(batch)) if !batch.events.is_empty() => {
             return messages(&batch.events, response.cursor);

@@ -68,6 +68,7 @@ pub(crate) async fn delete(mut call: Call) -> Answer {
     let request = v1::ChangeGroupRequest {
         group: call.name.clone(),
         change: Some(Change::Delete(Delete {})),
+        drop_parked: call.query.flag("drop_parked")?,
         session_token: call.session_token.clone(),
         ..Default::default()
     };
@@ -93,6 +94,8 @@ pub(crate) async fn describe(mut call: Call) -> Answer {
     let summary = found.summary.unwrap_or_default();
     Ok(show::json(&json!({
         "home": summary.home,
+        "paused": summary.paused,
+        "gap": summary.gap,
         "parked": summary.parked,
         "lag_events": found.lag_events,
         "lag_ms": found.lag_ms,
@@ -139,7 +142,7 @@ pub(crate) async fn fetch(mut call: Call) -> Answer {
         let rest = json!({ "receipt": to_hex(&one.receipt), "attempt": one.attempt });
         show::with_member(&rest, "event", &show::event(&one.event.unwrap_or_default()))
     };
-    let rest = json!({ "timeout_ms": fetched.timeout_ms, "session_token": to_hex(&fetched.session_token) });
+    let rest = json!({ "timeout_ms": fetched.timeout_ms, "gap": fetched.gap, "session_token": to_hex(&fetched.session_token) });
     Ok(show::with_list(
         &rest,
         "deliveries",

@@ -89,6 +89,7 @@ pub(crate) async fn page(mut call: Call) -> Answer {
     let mut events = Vec::new();
     let mut held = call.pass.account.count(0);
     let mut is_full = false;
+    let mut gap = String::new();
     let mut is_caught_up = false;
     // Once a poll has caught up, it only waits for its first events.
     while !is_full && (!is_caught_up || events.is_empty()) {
@@ -108,6 +109,7 @@ pub(crate) async fn page(mut call: Call) -> Answer {
         };
         let response: v1::ReadResponse = decoded(frame)?;
         token = response.session_token;
+        gap = gap.max(response.gap);
         if !response.cursor.is_empty() {
             cursor = response.cursor;
         }
@@ -123,6 +125,9 @@ pub(crate) async fn page(mut call: Call) -> Answer {
             || events.len() as u64 >= request.max_events;
     }
     let mut rest = json!({ "more": is_full, "session_token": to_hex(&token) });
+    if !gap.is_empty() {
+        rest["gap"] = gap.into();
+    }
     if request.direction() != Direction::Backwards || request.with_cursor {
         rest["cursor"] = to_hex(&cursor).into();
     }

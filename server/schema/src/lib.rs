@@ -24,7 +24,7 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 use serde::Deserialize;
 
 use json::{Comparison, JsonSchema};
-use upcast::Upcasters;
+pub use upcast::Upcasters;
 
 /// Beginning of the name of the stream that holds a category's schemas. The category follows.
 pub const STREAM_PREFIX: &str = "$schema-";

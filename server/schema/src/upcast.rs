@@ -23,9 +23,24 @@ struct Upcaster {
 
 /// Upcasters, by the old type.
 #[derive(Default, Deserialize)]
-pub(crate) struct Upcasters(BTreeMap<String, Upcaster>);
+pub struct Upcasters(BTreeMap<String, Upcaster>);
 
 impl Upcasters {
+    /// Reads those of a schema, without compiling its types. A schema that is not valid has none.
+    pub fn of(schema: &[u8]) -> Self {
+        #[derive(Deserialize)]
+        struct Part {
+            upcasters: Upcasters,
+        }
+        let read = serde_json::from_slice(schema).map(|Part { upcasters }| upcasters);
+        read.ok().filter(|upcasters| upcasters.check().is_ok()).unwrap_or_default()
+    }
+
+    /// Returns each old type with each type that it becomes.
+    pub fn pairs(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.kinds().flat_map(|old| self.steps(old).map(move |step| (old, &step.to)))
+    }
+
     pub(crate) fn check(&self) -> Result<(), Broken> {
         for (kind, Upcaster { to, patch }) in &self.0 {
             let bytes = to.len() + patch.bytes;

@@ -135,6 +135,9 @@ impl Page {
     pub(super) fn group_parked(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("group_parked_events", "Events that a consumer group has parked", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
     }
+    pub(super) fn group_gap(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
+        self.gauge("group_gap", "1 if retention has deleted events that a consumer group had not handled", groups.into_iter().map(|(group, has_gap)| ([("group", group)], has_gap)))
+    }
     pub(super) fn group_failing(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("group_failing_events", "Events that have failed in a consumer group, and whose streams wait", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
     }

@@ -250,6 +250,9 @@ impl Readings {
         page.group_lag(
             ages.chain(kafka().map(|(name, one)| (name, Duration::from_millis(one.lag_ms)))),
         );
+        page.group_gap(
+            groups.iter().map(|(name, group)| (name.clone(), group.gap().is_some().into())),
+        );
         page.group_failing(
             groups.iter().map(|(name, group)| (name.clone(), group.failing().count() as u64)),
         );

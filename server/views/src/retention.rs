@@ -6,7 +6,7 @@
 mod by_key;
 mod cleaner;
 mod expiry;
-mod parked;
+mod groups;
 #[cfg(test)]
 mod tests;
 mod winners;
@@ -29,7 +29,7 @@ use super::read::{
 pub use cleaner::{Cleaner, truncation};
 use expiry::Expiry;
 pub use expiry::has_bounded_counter;
-pub use parked::ParkedEvents;
+pub use groups::GroupTidier;
 use winners::Winners;
 
 /// Number of streams that one step looks at.

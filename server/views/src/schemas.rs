@@ -1,6 +1,6 @@
 //! Schemas of categories. Each is read from the log when it is first needed, and again when its stream has grown.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use anabranch_core::Origin;
 use anabranch_core::event::category;
 use anabranch_log::index::{Direction, Wanted};
 use anabranch_log::store::StoreError;
-use anabranch_schema::{STREAM_PREFIX, Schema};
+use anabranch_schema::{STREAM_PREFIX, Schema, Upcasters};
 use parking_lot::Mutex;
 
 use super::read::{View, newest};
@@ -67,6 +67,61 @@ impl Schemas {
         }
         kept.insert(key, current.clone());
         Ok(current)
+    }
+}
+
+/// Types that upcasters turn into others: for each category, the pairs of an old type and a newer one.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Lineage(BTreeMap<String, BTreeSet<(String, String)>>);
+
+impl Lineage {
+    /// Reads the upcasters of a category; those of all categories if its name is empty. Waits for the disk.
+    pub fn of(view: &impl View, category: &str) -> Result<Self, StoreError> {
+        let categories = if category.is_empty() {
+            set_within(view, 0..u64::MAX)?
+        } else {
+            vec![category.into()]
+        };
+        let mut lineage = Self::default();
+        for category in categories {
+            let stream = [STREAM_PREFIX, &category].concat();
+            let Some(head) = view.region(|region| region.stream(&stream)) else { continue };
+            let text = newest(view.store(), &stream, head.next_revision)?.unwrap_or_default();
+            let upcasters = Upcasters::of(&text);
+            let pairs = upcasters.pairs().map(|(old, new)| (old.clone(), new.clone()));
+            let pairs = BTreeSet::from_iter(pairs);
+            lineage.0.extend((!pairs.is_empty()).then_some((category, pairs)));
+        }
+        Ok(lineage)
+    }
+
+    /// Returns true if an event has one of these types, or becomes one. An empty list stands for all types.
+    pub fn has_type(&self, stream: &str, kind: &str, types: &[String]) -> bool {
+        let leads_there = |(old, new): &(String, String)| old == kind && types.contains(new);
+        types.is_empty()
+            || types.iter().any(|wanted| wanted == kind)
+            || self.0.get(category(stream)).is_some_and(|pairs| pairs.iter().any(leads_there))
+    }
+
+    /// Returns these types, and those that become one of them in some category.
+    pub fn with_older(&self, types: &[String]) -> Vec<String> {
+        let older = self.0.values().flatten().filter(|(_, new)| types.contains(new));
+        BTreeSet::from_iter(older.map(|(old, _)| old).chain(types)).into_iter().cloned().collect()
+    }
+
+    /// Returns the types that these become, and that a filter of them leaves out. `has_category` tells where it applies.
+    pub fn missed(
+        &self,
+        types: &[String],
+        has_category: impl Fn(&str) -> bool,
+    ) -> BTreeSet<String> {
+        let categories = self.0.iter().filter(|(category, _)| has_category(category));
+        let missed = categories.flat_map(|(category, pairs)| {
+            pairs
+                .iter()
+                .filter(|(old, new)| types.contains(old) && !self.has_type(category, new, types))
+        });
+        missed.map(|(_, new)| new.clone()).collect()
     }
 }
 

@@ -66,7 +66,8 @@ impl Attempts {
 
 /// Splits settlements into neighbours that share a key.
 fn runs(settled: &[(Receipt, Outcome)]) -> impl Iterator<Item = (Key, &[(Receipt, Outcome)])> {
-    let numbers = |one: &Receipt| (one.start, one.attempt, one.dot.seq.0 / 64);
+    // The low bits name a filter, and an attempt is the same under all of them.
+    let numbers = |one: &Receipt| (one.start >> u8::BITS, one.attempt, one.dot.seq.0 / 64);
     let runs = settled.chunk_by(move |(one, _), (next, _)| {
         numbers(one) == numbers(next) && one.dot.origin == next.dot.origin
     });
@@ -88,7 +89,7 @@ mod tests {
 
     fn done(region: &str, seq: u64, attempt: u32, start: u64) -> (Receipt, Outcome) {
         let dot = Dot { origin: origin(region), seq: Seq(seq) };
-        (Receipt { dot, attempt, from: Seq(seq), lane: 0, start }, Outcome::Done)
+        (Receipt { dot, attempt, from: Seq(seq), lane: 0, start: start << 8 }, Outcome::Done)
     }
 
     #[test]

@@ -7,10 +7,13 @@
 //! With each request, a member says which receipts it holds. So an answer that was lost frees its events
 //! at once, and a new leader learns which events are out.
 
+mod backlog;
+
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
+pub use self::backlog::Rest;
 use super::lane::{self, LaneId};
 use super::{Failed, Group, HELD_MAX, Outcome, Receipt, Settings};
 use crate::context::Context;
@@ -20,15 +23,17 @@ use crate::stamp::Stamp;
 
 /// Time that a new dispatch gives the members to say what they hold.
 const GRACE: Duration = Duration::from_millis(300);
-/// Silence after which a member counts as gone.
+/// Silence after which a member counts as gone. It keeps its events until their time is up, because a handler may only block it.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 /// Time between two searches for events that are overdue.
 const SWEEP_EVERY: Duration = Duration::from_millis(250);
 /// Pause after the first failed attempt. It doubles with each further one, up to 64 s.
 const PAUSE_FIRST: Duration = Duration::from_millis(250);
 const PAUSE_DOUBLED_MAX: u32 = 8;
-/// Number of waiting events at which no more are read.
-const WAITING_MAX: usize = 65_536;
+/// Number of streams with waiting events at which no more are read. Nearly all of them have failed then.
+pub const LANES_MAX: usize = 100_000;
+/// Size that is assumed for an event which was not read. The member's node cuts an answer that is too large.
+const UNKNOWN_BYTES: usize = 4 * 1024;
 /// Largest number of members.
 const MEMBERS_MAX: usize = 1_024;
 /// Bytes of events at which an answer is full.
@@ -37,12 +42,20 @@ pub const ANSWER_BYTES: usize = 1024 * 1024;
 const PASS_EVERY: u64 = 10_000;
 /// Beginning of the reasons with which the leader ends an attempt.
 const SILENT: &str = "its member did not settle it";
+/// End of such a reason if the member has stopped asking.
+const GONE: &str = ", and is gone";
 /// Reason with which a node ends the attempt of a client whose connection has ended.
 pub const CLIENT_GONE: &str = "its client did not settle it, and is gone";
 
 /// Event of the log that is for the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
+    event: Queued,
+    stream: Box<str>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Queued {
     dot: Dot,
     lane: u64,
     bytes: usize,
@@ -59,15 +72,16 @@ impl Found {
     ) -> Self {
         let hash =
             if settings.keeps_order() { lane::of_stream(stream) } else { lane::of_event(&dot) };
-        Self { dot, lane: stamp.map_or(hash, |stamp| lane::stamped(hash, stamp)), bytes }
+        let lane = stamp.map_or(hash, |stamp| lane::stamped(hash, stamp));
+        Self { event: Queued { dot, lane, bytes }, stream: stream.into() }
     }
 
     /// Lets a copy wait in the lane of the first copy of its event, so that they are never out together.
-    pub fn behind(self, settings: &Settings, first: &Dot, stamp: Stamp) -> Self {
-        if settings.keeps_order() {
-            return self;
+    pub fn behind(mut self, settings: &Settings, first: &Dot, stamp: Stamp) -> Self {
+        if !settings.keeps_order() {
+            self.event.lane = lane::stamped(lane::of_event(first), stamp);
         }
-        Self { lane: lane::stamped(lane::of_event(first), stamp), ..self }
+        self
     }
 }
 
@@ -87,7 +101,7 @@ pub struct Request {
 }
 
 struct Waiting {
-    event: Found,
+    event: Queued,
     from: Seq,
     /// Place among all events that have come to wait.
     nth: u64,
@@ -96,11 +110,13 @@ struct Waiting {
 struct Lane {
     first: First,
     events: VecDeque<Waiting>,
+    /// Further events, which are only in the log.
+    rest: Option<Box<Rest>>,
 }
 
 impl Lane {
     fn after(nth: u64) -> Self {
-        Self { first: First::Ahead(nth), events: VecDeque::new() }
+        Self { first: First::Ahead(nth), events: VecDeque::new(), rest: None }
     }
 }
 
@@ -111,6 +127,8 @@ enum First {
     Ahead(u64),
     /// It waits in the lane until then.
     Paused(Duration),
+    /// It has to be read from the log. The lane has this place among the drained ones.
+    Drained(u64),
 }
 
 struct Lease {
@@ -160,10 +178,13 @@ pub struct Dispatch {
     ready: BTreeMap<u64, Waiting>,
     /// Lanes whose first event has failed, by the end of its pause.
     paused: BTreeSet<(Duration, LaneId)>,
+    /// Lanes that wait for their next events from the log.
+    drained: BTreeMap<u64, LaneId>,
     /// Events that are out, by member. It may be gone.
     out: BTreeMap<u64, Vec<Lease>>,
     members: BTreeMap<u64, Member>,
     swept: Duration,
+    tidied: Duration,
     /// Version of the group at which all leases were last checked.
     checked: u64,
     /// Number of the group's replays, as last followed.
@@ -238,20 +259,23 @@ impl Dispatch {
     /// Returns the events after which to read on, if a member with these credits needs more.
     pub fn wants(&mut self, now: Duration, group: &Group, credits: usize) -> Option<Context> {
         self.follow(now, group, credits);
-        let has_room = self.ready.len() < credits && self.waiting < WAITING_MAX && !group.is_full();
-        has_room.then(|| group.skip(&self.read))
+        let has_room = self.ready.len() < credits && self.lanes.len() < LANES_MAX;
+        (has_room && !group.is_full() && !group.settings.is_paused).then(|| group.skip(&self.read))
     }
 
     /// Takes the events for the group that were found after [`wants`](Self::wants), in the order of the log.
     /// `read` has all events that were looked at.
     pub fn offer(&mut self, group: &Group, mut found: Vec<Found>, read: Context) {
-        found.retain(|event| self.decides(&event.dot) && !group.has_passed(&event.dot));
-        for event in found {
+        found.retain(|one| self.decides(&one.event.dot) && !group.has_passed(&one.event.dot));
+        for Found { event, stream } in found {
+            let stays_in_log = group.settings.keeps_order() && self.leave_in_log(&event, stream);
             let from = self.found.seq(&event.dot.origin).next();
             if !planted::is(Bug::SettlesAllBefore) {
                 self.found.advance(&event.dot.origin, event.dot.seq);
             }
-            self.enqueue(event, from);
+            if !stays_in_log {
+                self.enqueue(event, from);
+            }
         }
         self.read = read;
     }
@@ -262,6 +286,7 @@ impl Dispatch {
         let member = self.members.get(&request.member);
         let holds_suspect = request.held.iter().any(|receipt| is_suspect(group, &receipt.dot));
         if holds_suspect
+            || group.settings.is_paused
             || member
                 .is_none_or(|member| member.number != request.number || now < member.waits_until)
         {
@@ -292,9 +317,9 @@ impl Dispatch {
                 self.ready.insert(first.nth, first);
                 break;
             }
-            let Waiting { event: Found { dot, lane, bytes: size }, from, nth } = first;
+            let Waiting { event: Queued { dot, lane, bytes: size }, from, nth } = first;
             bytes += if goes_alone { ANSWER_BYTES } else { size };
-            let receipt = Receipt { dot, attempt, from, lane, start: group.start };
+            let receipt = group.receipt(dot, attempt, from, lane);
             leases.push(Lease::new(now, group, receipt, Some((size, nth))));
         }
         let receipts = leases.iter().map(|lease| lease.receipt.clone()).collect();
@@ -321,8 +346,7 @@ impl Dispatch {
         }
     }
 
-    /// Returns the receipt for an event that is postponed, or that has failed, even if it pauses or is out. If it is not out,
-    /// it goes to `member`.
+    /// Returns the receipt for an event that is out, is postponed, or has failed. If it is not out, it goes to `member`.
     pub fn seize(
         &mut self,
         now: Duration,
@@ -331,6 +355,9 @@ impl Dispatch {
         dot: &Dot,
     ) -> Option<Receipt> {
         self.follow(now, group, usize::MAX);
+        if let Some(lease) = self.out.values().flatten().find(|lease| lease.receipt.dot == *dot) {
+            return Some(lease.receipt.clone());
+        }
         let mut paused =
             self.paused.iter().filter_map(|(_, lane)| self.lanes.get(lane)?.events.front());
         let lane = match group.failed.get(dot) {
@@ -339,18 +366,12 @@ impl Dispatch {
         };
         let (_, from) =
             self.events_of(&BTreeSet::from([LaneId::of(lane)])).find(|(one, _)| *one == dot)?;
-        let receipt = Receipt {
-            dot: dot.clone(),
-            attempt: group.attempt(dot)?,
-            from,
-            lane,
-            start: group.start,
-        };
+        let receipt = group.receipt(dot.clone(), group.attempt(dot)?, from, lane);
         self.adopt(now, group, member, &receipt);
         Some(receipt)
     }
 
-    /// Returns what the leader should settle itself: events whose time is up or whose member is gone, and long
+    /// Returns what the leader should settle itself: events whose time is up, and
     /// runs of events that are not for the group. They come again until the log has them.
     pub fn sweep(&mut self, now: Duration, group: &Group) -> Vec<(Receipt, Outcome)> {
         if now < self.swept + SWEEP_EVERY {
@@ -359,22 +380,27 @@ impl Dispatch {
         self.swept = now;
         self.follow(now, group, usize::MAX);
         // A scan leaves out deleted events. One that has failed is settled only when its receipt goes out.
-        let scanned = group.failing().filter(|(dot, _)| self.read.covers_dot(dot));
+        let scanned = group
+            .failing()
+            .filter(|(dot, failed)| self.read.covers_dot(dot) && !self.is_in_rest(dot, failed));
         self.wait_again(group, scanned.collect());
         self.members.retain(|_, member| now < member.heard + GONE_AFTER);
+        let holes = self.tidy(now, group);
         let timeout = group.settings.timeout;
-        let is_late = |lease: &Lease| now >= lease.since + timeout;
-        let leases = self.out.iter().flat_map(|(member, leases)| {
-            let is_gone = !self.members.contains_key(member);
-            leases.iter().filter(move |lease| is_gone || is_late(lease))
-        });
-        let overdue = leases.map(|lease| {
-            let reason = if is_late(lease) {
-                format!("{SILENT} for {timeout:?}")
-            } else {
-                format!("{SILENT}, and is gone")
-            };
-            (lease.receipt.clone(), Outcome::Retry(reason))
+        let overdue = self.out.iter().flat_map(|(member, leases)| {
+            let heard = self.members.get(member).map(|member| member.heard);
+            let is_gone = heard.is_none_or(|heard| now >= heard + timeout / 2);
+            leases.iter().filter_map(move |lease| {
+                let reason = if now >= lease.since + timeout {
+                    format!("{SILENT} for {timeout:?}{}", if is_gone { GONE } else { "" })
+                } else if heard.is_none() && !group.settings.keeps_order() {
+                    // The members of such a group are nodes, which count the time themselves.
+                    format!("{SILENT}{GONE}")
+                } else {
+                    return None;
+                };
+                Some((lease.receipt.clone(), Outcome::Retry(reason)))
+            })
         });
         let known = group.skip(&self.found);
         let far =
@@ -382,13 +408,14 @@ impl Dispatch {
         let far = far.map(|(origin, seq)| Dot { origin: origin.clone(), seq });
         let passed = far.filter(|dot| self.decides(dot) && !group.has_passed(dot)).map(|dot| {
             let from = known.seq(&dot.origin).next();
-            (Receipt { dot, attempt: 1, from, lane: 0, start: group.start }, Outcome::Done)
+            (group.receipt(dot, 1, from, 0), Outcome::Done)
         });
         // A record that names an event twice is refused, and members may claim to hold anything.
         let mut named = BTreeSet::new();
         overdue
             .take(HELD_MAX)
             .chain(passed)
+            .chain(holes.into_iter().map(|receipt| (receipt, Outcome::Done)))
             .filter(|(receipt, _)| named.insert(receipt.dot.clone()))
             .collect()
     }
@@ -476,9 +503,10 @@ impl Dispatch {
         match self.lanes.entry(receipt.lane_id()) {
             Entry::Vacant(lane) => _ = lane.insert(Lane::after(0)),
             Entry::Occupied(lane) => {
-                let Lane { first, events } = lane.into_mut();
+                let Lane { first, events, .. } = lane.into_mut();
                 match *first {
                     First::Paused(until) => _ = self.paused.remove(&(until, receipt.lane_id())),
+                    First::Drained(nth) => _ = self.drained.remove(&nth),
                     First::Ahead(nth) => match self.ready.remove(&nth) {
                         Some(ready) => events.push_front(ready),
                         None => return,
@@ -529,7 +557,7 @@ impl Dispatch {
         let Receipt { dot, from, lane, .. } = receipt;
         let own = self.lanes.entry(LaneId::of(lane)).or_insert_with(|| Lane::after(0));
         if let Some((bytes, nth)) = taken {
-            own.events.push_front(Waiting { event: Found { dot, lane, bytes }, from, nth });
+            own.events.push_front(Waiting { event: Queued { dot, lane, bytes }, from, nth });
         }
         own
     }
@@ -539,7 +567,7 @@ impl Dispatch {
         let own = lanes.iter().filter_map(|lane| self.lanes.get(lane));
         let waiting = own.flat_map(|lane| match lane.first {
             First::Ahead(nth) => lane.events.iter().chain(self.ready.get(&nth)),
-            First::Paused(_) => lane.events.iter().chain(None),
+            First::Paused(_) | First::Drained(_) => lane.events.iter().chain(None),
         });
         let out = self.out.values().flatten().filter(|lease| lease.taken.is_some());
         let out =
@@ -559,15 +587,12 @@ impl Dispatch {
         events.retain(|(dot, _)| !waiting.contains(dot));
         events.sort_by_key(|(_, failed)| (failed.attempts == 0, failed.stamp));
         for (dot, failed) in events {
-            // Its size is not known here, so it gets an answer of its own.
-            self.enqueue(
-                Found { dot: dot.clone(), lane: failed.lane, bytes: ANSWER_BYTES },
-                dot.seq,
-            );
+            let event = Queued { dot: dot.clone(), lane: failed.lane, bytes: UNKNOWN_BYTES };
+            self.enqueue(event, dot.seq);
         }
     }
 
-    fn enqueue(&mut self, event: Found, from: Seq) {
+    fn enqueue(&mut self, event: Queued, from: Seq) {
         self.arrivals += 1;
         self.waiting += 1;
         let nth = self.arrivals;
@@ -583,7 +608,7 @@ impl Dispatch {
     /// Drops the settled events at the front of a lane, and lets the next one go out. None of the lane may be ready or out.
     fn wake(&mut self, group: &Group, lane: LaneId) {
         let Entry::Occupied(mut entry) = self.lanes.entry(lane) else { return };
-        let Lane { first, events } = entry.get_mut();
+        let Lane { first, events, rest } = entry.get_mut();
         while events.front().is_some_and(|next| group.attempt(&next.event.dot).is_none()) {
             events.pop_front();
             self.waiting -= 1;
@@ -599,16 +624,22 @@ impl Dispatch {
                 *first = First::Ahead(next.nth);
                 self.ready.insert(next.nth, next);
             }
+            None if rest.is_some() => {
+                self.arrivals += 1;
+                *first = First::Drained(self.arrivals);
+                self.drained.insert(self.arrivals, lane);
+            }
             None => drop(entry.remove()),
         }
     }
 }
 
-/// Returns true if the event has one attempt left, and may have crashed its member. It then goes out alone.
-/// Otherwise all events that a member holds with it would be parked too.
+/// Returns true if the event may have crashed its member, and has done so before or has one attempt left. It then goes
+/// out alone. Otherwise all events that a member holds with it would keep failing too.
 pub fn is_suspect(group: &Group, dot: &Dot) -> bool {
-    group.failed.get(dot).is_some_and(|failed| {
-        failed.attempts == group.settings.attempts.saturating_sub(1)
-            && failed.reason.starts_with(SILENT)
+    group.failed.get(dot).is_some_and(|Failed { attempts, reason, .. }| {
+        let is_repeated = *attempts > 1 && reason.ends_with(GONE) && group.settings.keeps_order();
+        reason.starts_with(SILENT)
+            && (is_repeated || *attempts == group.settings.attempts.saturating_sub(1))
     })
 }

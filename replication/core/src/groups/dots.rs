@@ -37,6 +37,17 @@ impl Dots {
         self.end_of(&dot.origin, dot.seq).is_some()
     }
 
+    /// Returns the last number of an origin in the set, or 0.
+    pub(super) fn last(&self, origin: &Origin) -> Seq {
+        Seq(self.0.get(origin).and_then(BTreeMap::last_key_value).map_or(0, |(_, last)| *last))
+    }
+
+    /// Returns the highest number up to `end` that is missing just before a run.
+    pub(super) fn last_hole(&self, origin: &Origin, end: Seq) -> Option<Seq> {
+        let (first, _) = self.0.get(origin)?.range(..=end.0.saturating_add(1)).next_back()?;
+        (*first > 1).then(|| Seq(first - 1))
+    }
+
     /// Adds the events of an origin from number `from` up to `last`, both included.
     pub(super) fn insert(&mut self, from: Seq, last: &Dot) {
         let runs = self.0.entry(last.origin.clone()).or_default();

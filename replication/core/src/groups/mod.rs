@@ -10,23 +10,24 @@
 //! Source: docs/adr/0020-consumer-groups.md.
 
 mod attempts;
-mod delay;
 mod dispatch;
 mod dots;
 mod lane;
 mod record;
 mod retrace;
+mod retries;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod update;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use attempts::Attempts;
-pub(crate) use delay::delay_in;
-pub use delay::{DELAY_MAX, with_delay};
-pub use dispatch::{ANSWER_BYTES, CLIENT_GONE, Dispatch, Found, Request, is_suspect};
+pub use dispatch::{
+    ANSWER_BYTES, CLIENT_GONE, Dispatch, Found, LANES_MAX, Request, Rest, is_suspect,
+};
 
 pub(crate) use record::SETTLED;
 pub use record::{
@@ -34,15 +35,19 @@ pub use record::{
     stream_of,
 };
 pub use retrace::Retrace;
+pub use retries::{DELAY_MAX, Retries};
+pub use update::{Former, Update};
 
 use crate::class::Home;
 use crate::context::Context;
 use crate::event::{Event, EventId, category};
-use crate::id::{Dot, RegionName};
+use crate::id::{Dot, RegionName, Seq};
 use crate::planted::{self, Bug};
+use crate::refusal::{Invalid, Refusal};
 use crate::stamp::Stamp;
 use crate::twins::Twins;
 use dots::Dots;
+use update::Updates;
 
 /// Beginning of the name of the stream that holds a savepoint. Its events are cursors.
 pub const SAVEPOINT_PREFIX: &str = "$savepoint-";
@@ -53,14 +58,19 @@ pub const PARKED_MAX: usize = 10_000;
 /// Largest number of events that one member holds.
 pub const HELD_MAX: usize = 500;
 
+/// Limit of attempts of a group that parks no event by itself.
+pub const UNLIMITED: u32 = u32::MAX;
+/// Metadata key of a reset or a deletion that is refused if it would drop parked events.
+pub const KEEPS_PARKED: &str = "keeps-parked";
+
 /// Longest time for which a member can postpone an event.
 pub const POSTPONED_MAX: Duration = Duration::from_secs(60);
 
 /// Bytes of all names in the filter of a group. Every node keeps them in memory.
 pub const FILTER_BYTES: usize = 4 * 1024;
 
-/// Events that a group handles, and how. They never change.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Events that a group handles, and how.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
     /// Category of the streams; empty for all.
     pub category: String,
@@ -72,8 +82,10 @@ pub struct Settings {
     pub is_regional: bool,
     /// Time that a member has for an event.
     pub timeout: Duration,
-    /// Number of failed attempts after which an event is parked.
+    /// Number of failed attempts after which an event is parked, or [`UNLIMITED`].
     pub attempts: u32,
+    /// True if no event is handed out.
+    pub is_paused: bool,
     /// Facts of another protocol, if the group is one of its subscriptions; else empty. Such a group keeps no order
     /// within a stream, and retries without a pause: those clients settle many events of a stream at once.
     pub foreign: String,
@@ -119,6 +131,15 @@ pub struct Failed {
     pub delay: Duration,
 }
 
+/// Deletions by retention of events that a group had not handled.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Gaps {
+    /// Time of the newest one, and a stream with such an event.
+    newest: (Stamp, String),
+    /// Time up to which an operator has accepted them.
+    accepted: Stamp,
+}
+
 /// Start of a group: its creation, or its last reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Start {
@@ -144,9 +165,12 @@ impl Start {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
     start: u64,
+    started: Stamp,
     settings: Settings,
+    updates: Updates,
+    gaps: Gaps,
     home: Home,
-    /// Events that are done, were once parked, or are not for this group. It only grows.
+    /// Events that are done, were once parked, or are not for this group.
     passed: Dots,
     failed: BTreeMap<Dot, Failed>,
     /// Number of records that were taken in, and of replays among them.
@@ -161,7 +185,9 @@ pub enum Why {
     #[error("does not exist")]
     Unknown,
     /// The name is taken.
-    #[error("exists with other settings; delete it first, or choose another name")]
+    #[error(
+        "exists with other settings; change it with `anabranch groups update`, or choose another name"
+    )]
     Exists,
     /// The request is about an earlier state of the group.
     #[error("was reset or moved in the meantime")]
@@ -245,6 +271,58 @@ impl Group {
         self.passed.contains(dot)
     }
 
+    /// Returns true if the event is still to be handled, or is parked.
+    pub fn is_open(&self, dot: &Dot) -> bool {
+        !self.has_passed(dot) || self.failed.contains_key(dot)
+    }
+    /// Returns the events before the first [open](Self::is_open) one of each origin.
+    pub fn closed(&self) -> Context {
+        let passed = self.skip(&Context::new());
+        let lowered = passed.iter().map(|(origin, end)| {
+            let first = Dot { origin: origin.clone(), seq: Seq(0) };
+            let failed = self.failed.range(first..).next().filter(|(dot, _)| dot.origin == *origin);
+            (origin.clone(), failed.map_or(end, |(dot, _)| end.min(Seq(dot.seq.0 - 1))))
+        });
+        lowered.collect()
+    }
+    /// Returns the events that are parked, have failed, or are replayed.
+    pub fn failures(&self) -> impl Iterator<Item = (&Dot, &Failed)> {
+        self.failed.iter()
+    }
+    /// Returns the receipt for the due attempt of such an event, unless it is parked.
+    pub fn receipt_of_failed(&self, dot: &Dot) -> Option<Receipt> {
+        Some(self.receipt(dot.clone(), self.attempt(dot)?, dot.seq, self.failed.get(dot)?.lane))
+    }
+
+    /// Checks that no parked event is lost if the group begins anew after these events. `None` stands for its deletion.
+    ///
+    /// # Errors
+    /// The refusal, which names the request's `flag` that accepts the loss.
+    pub fn check_parked(&self, after: Option<&Context>, flag: &str) -> Result<(), Refusal> {
+        let is_lost =
+            |dot: &&Dot| self.has_passed(dot) && after.is_none_or(|it| it.covers_dot(dot));
+        let lost = self.failed.keys().filter(is_lost).count() as u64;
+        if lost == 0 {
+            return Ok(());
+        }
+        let problem = format!(
+            "is not set, and {lost} parked events of the group would never be handled; handle them with \
+             `anabranch groups replay`, or accept the loss with --{}",
+            flag.replace('_', "-")
+        );
+        Err(Refusal::NotNow(Invalid::new(flag, problem, 0, lost)))
+    }
+
+    /// Returns a stream in which retention has deleted an open event, until an operator accepts that.
+    pub fn gap(&self) -> Option<&str> {
+        let (stamp, stream) = &self.gaps.newest;
+        (*stamp > self.gaps_since()).then_some(stream)
+    }
+    /// Returns the time after which a deletion can be a gap.
+    pub fn gaps_since(&self) -> Stamp {
+        self.started.max(self.gaps.accepted)
+    }
+
     /// Returns true if the group has passed another copy of the event, and not this one, which a replay may bring back.
     pub fn has_passed_twin(&self, twins: &Twins, dot: &Dot) -> bool {
         twins.of(&dot.origin, dot.seq).any(|twin| self.has_passed(&twin.dot))
@@ -269,13 +347,19 @@ impl Group {
         }
     }
 
+    /// Does the same for an event that was handed out under this filter or a later one.
+    fn attempt_since(&self, edition: usize, dot: &Dot) -> Option<u32> {
+        let is_handled = self.former()[edition..].iter().any(|former| former.has_passed(dot));
+        self.attempt(dot).filter(|_| !is_handled || self.failed.contains_key(dot))
+    }
+
     /// Checks that the holder of a receipt may settle its event.
     ///
     /// # Errors
     /// [`Why::Outdated`], [`Why::Settled`] or [`Why::NotOwner`].
     pub fn check(&self, receipt: &Receipt) -> Result<(), Why> {
-        match self.attempt(&receipt.dot) {
-            _ if receipt.start != self.start => Err(Why::Outdated),
+        let edition = self.edition_of(receipt).ok_or(Why::Outdated)?;
+        match self.attempt_since(edition, &receipt.dot) {
             None => Err(Why::Settled),
             Some(due) if due == receipt.attempt || planted::is(Bug::LateOwnerSettles) => Ok(()),
             Some(_) => Err(Why::NotOwner),
@@ -285,31 +369,41 @@ impl Group {
     /// Returns the record that makes `to` the home.
     pub fn hand_over(&self, to: &RegionName, is_forced: bool) -> Record {
         let home = Home { region: to.clone(), epoch: self.home.epoch.saturating_add(1) };
-        Record::Changed { start: self.start, change: Change::HandOver { home, is_forced } }
+        self.changed(Change::HandOver { home, is_forced })
     }
 
     /// Two homes may have settled one event, after a forced hand-over. Then *done* wins, in any order.
-    fn settle(&mut self, receipt: Receipt, outcome: Outcome, stamp: Stamp, delay: Duration) {
+    fn settle(&mut self, receipt: Receipt, outcome: Outcome, stamp: Stamp, retries: Retries) {
+        let Some(edition) = self.edition_of(&receipt) else { return };
+        self.version += 1;
         let attempts = receipt.attempt;
+        let limit =
+            retries.attempts.or(self.updates.first_attempts).unwrap_or(self.settings.attempts);
+        let limit = if planted::is(Bug::ParksByDefault) { limit.min(10) } else { limit };
         let (is_parked, reason) = match outcome {
             Outcome::Done => {
                 self.failed.remove(&receipt.dot);
-                return self.passed.insert(receipt.from, &receipt.dot);
+                return self.pass(edition, &receipt);
             }
-            _ if self.attempt(&receipt.dot).is_none() => return,
-            Outcome::Retry(reason) => (attempts >= self.settings.attempts, reason),
+            _ if self.attempt_since(edition, &receipt.dot).is_none() => return,
+            Outcome::Retry(reason) => (attempts >= limit, reason),
             Outcome::Park(reason) => (true, reason),
         };
         if is_parked || planted::is(Bug::RetryPasses) {
-            self.passed.insert(receipt.from, &receipt.dot);
+            self.pass(edition, &receipt);
         }
-        let delay = if is_parked { Duration::ZERO } else { delay };
+        let delay = if is_parked { Duration::ZERO } else { retries.delay };
         let failed = Failed { lane: receipt.lane, attempts, is_parked, reason, stamp, delay };
         self.failed.insert(receipt.dot, failed);
     }
 
-    fn change(&mut self, change: Change) {
+    fn change(&mut self, change: Change, stamp: Stamp) {
         match change {
+            Change::Update(update) => self.update(update, stamp),
+            Change::Gap { deleted, stream } => {
+                self.gaps.newest = std::mem::take(&mut self.gaps.newest).max((deleted, stream));
+            }
+            Change::AcceptGap => self.gaps.accepted = self.gaps.accepted.max(stamp),
             Change::HandOver { home, .. } => {
                 if (home.epoch, &home.region) > (self.home.epoch, &self.home.region) {
                     self.home = home;
@@ -368,14 +462,14 @@ impl Groups {
         homed.map(move |(name, group)| group.hand_over(to, is_forced).event(name))
     }
 
-    /// Takes in a record that is held now, with the delay of its retries.
+    /// Takes in a record that is held now, with the terms of its retries.
     pub(crate) fn take(
         &mut self,
         name: &str,
         record: Record,
         by: &Dot,
         stamp: Stamp,
-        delay: Duration,
+        retries: Retries,
     ) {
         match record {
             Record::Started { number, settings, home, after } => {
@@ -384,7 +478,10 @@ impl Groups {
                     let passed = Dots::from(&after);
                     let group = Group {
                         start,
+                        started: stamp,
                         settings,
+                        updates: Updates::default(),
+                        gaps: Gaps::default(),
                         home,
                         passed,
                         failed: BTreeMap::new(),
@@ -403,16 +500,13 @@ impl Groups {
                 if let Some(group) = self.groups.get_mut(name).filter(|group| group.start == start)
                 {
                     group.version += 1;
-                    group.change(change);
+                    group.change(change, stamp);
                 }
             }
             Record::Settled(settled) => {
                 let Some(group) = self.groups.get_mut(name) else { return };
                 for (receipt, outcome) in settled {
-                    if receipt.start == group.start {
-                        group.version += 1;
-                        group.settle(receipt, outcome, stamp, delay);
-                    }
+                    group.settle(receipt, outcome, stamp, retries);
                 }
             }
         }

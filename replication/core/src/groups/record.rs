@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 
-use super::Settings;
 use super::stored::{get_dot, get_home, get_text, put_dot, put_home};
+use super::{Settings, Update};
 use crate::class::Home;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::Event;
 use crate::id::{Dot, Origin, RegionName, Seq};
+use crate::stamp::Stamp;
 
 /// Longest name of a group, in bytes.
 pub const NAME_BYTES: usize = 100;
@@ -30,6 +31,9 @@ pub(crate) const SETTLED: &str = "GroupSettled";
 const HANDED_OVER: &str = "GroupHandedOver";
 const REPLAYED: &str = "GroupReplayed";
 const DROPPED: &str = "GroupDropped";
+const UPDATED: &str = "GroupUpdated";
+const GAP_FOUND: &str = "GroupGapFound";
+const GAP_ACCEPTED: &str = "GroupGapAccepted";
 
 const DONE: u8 = 0;
 const RETRY: u8 = 1;
@@ -63,7 +67,7 @@ pub struct Receipt {
     pub from: Seq,
     /// Hash of the event's stream and stamp (`groups::lane`).
     pub(super) lane: u64,
-    /// Start of the group under which it was given.
+    /// Start of the group under which it was given. The number of the filter is XORed into it.
     pub(super) start: u64,
 }
 
@@ -79,7 +83,7 @@ pub enum Outcome {
     Park(String),
 }
 
-/// Change that an operator makes to a group.
+/// Change that an operator or a leader makes to a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// Another region becomes the home.
@@ -93,6 +97,17 @@ pub enum Change {
     Replay(BTreeSet<Dot>),
     /// These parked events are forgotten.
     Drop(BTreeSet<Dot>),
+    /// The settings change.
+    Update(Update),
+    /// Retention has deleted an event that the group had not handled.
+    Gap {
+        /// Time of the deletion.
+        deleted: Stamp,
+        /// Stream of the event.
+        stream: String,
+    },
+    /// The gaps so far are no longer reported.
+    AcceptGap,
 }
 
 /// Event in a stream of a group.
@@ -229,6 +244,17 @@ impl Record {
         Event { stream, id: None, kind, metadata: BTreeMap::new(), payload: payload.into() }
     }
 
+    /// Returns the settings that the record gives its group, if it has any.
+    pub fn settings(&self) -> Option<&Settings> {
+        match self {
+            Self::Started { settings, .. }
+            | Self::Changed { change: Change::Update(Update { settings, .. }), .. } => {
+                Some(settings)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns the stream that the record belongs in.
     pub(crate) fn stream(&self, group: &str) -> String {
         let mut stream = stream_of(group);
@@ -269,6 +295,24 @@ impl Record {
                 out.put_varint(which.len() as u64);
                 which.iter().for_each(|dot| put_dot(dot, out));
                 if matches!(change, Change::Drop(_)) { DROPPED } else { REPLAYED }
+            }
+            Self::Changed { start, change: Change::Update(update) } => {
+                out.put_u64(*start);
+                out.put_u32(update.number);
+                update.settings.encode(out);
+                out.put_byte(update.edition);
+                update.again_after.iter().for_each(|after| after.encode(out));
+                UPDATED
+            }
+            Self::Changed { start, change: Change::Gap { deleted, stream } } => {
+                out.put_u64(*start);
+                out.put_u64(deleted.0);
+                out.put_slice_with_len(stream.as_bytes());
+                GAP_FOUND
+            }
+            Self::Changed { start, change: Change::AcceptGap } => {
+                out.put_u64(*start);
+                GAP_ACCEPTED
             }
             Self::Settled(settled) => {
                 put_settled(settled, out);
@@ -322,6 +366,17 @@ fn get_change(kind: &str, reader: &mut Reader) -> Result<Change, DecodeError> {
         }
         REPLAYED => dots(reader).map(Change::Replay),
         DROPPED => dots(reader).map(Change::Drop),
+        UPDATED => Ok(Change::Update(Update {
+            number: reader.u32("number")?,
+            settings: Settings::decode(reader)?,
+            edition: reader.byte("edition")?,
+            again_after: (!reader.is_empty()).then(|| Context::decode(reader)).transpose()?,
+        })),
+        GAP_FOUND => Ok(Change::Gap {
+            deleted: Stamp(reader.u64("stamp")?),
+            stream: shortened(&get_text(reader)?).to_owned(),
+        }),
+        GAP_ACCEPTED => Ok(Change::AcceptGap),
         _ => Err(DecodeError::Text { what: "type of a record" }),
     }
 }

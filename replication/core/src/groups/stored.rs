@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Dots, Failed, Group, Groups, Settings, Start};
+use super::{Dots, Failed, Former, Gaps, Group, Groups, Settings, Start, Updates};
 use crate::class::Home;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::id::{Dot, Origin, RegionName, Seq};
@@ -12,6 +12,9 @@ use crate::stamp::Stamp;
 
 /// Flag of settings that end with the facts of another protocol.
 const IS_FOREIGN: u8 = 2;
+const IS_PAUSED: u8 = 4;
+/// Mark of a group that ends with its updates and gaps. Any other group has 1.
+const IS_CHANGED: u8 = 2;
 /// Flags of a failed event. A delayed one ends with its delay.
 const IS_PARKED: u8 = 1;
 const IS_DELAYED: u8 = 2;
@@ -25,8 +28,12 @@ impl Groups {
             out.put_u64(start.stamp.0);
             out.put_u64(start.id);
             let group = self.groups.get(name);
-            out.put_byte(group.is_some().into());
+            let changed = group.filter(|group| {
+                group.updates != Updates::default() || group.gaps != Gaps::default()
+            });
+            out.put_byte(if changed.is_some() { IS_CHANGED } else { group.is_some().into() });
             group.iter().for_each(|group| group.encode(out));
+            changed.iter().for_each(|group| group.encode_changes(out));
         }
     }
 
@@ -39,8 +46,13 @@ impl Groups {
                 stamp: Stamp(reader.u64("stamp")?),
                 id: reader.u64("start")?,
             };
-            if reader.byte("group")? > 0 {
-                groups.groups.insert(name.clone(), Group::decode(start.id, reader)?);
+            let mark = reader.byte("group")?;
+            if mark > 0 {
+                let mut group = Group::decode(start, reader)?;
+                if mark == IS_CHANGED {
+                    group.decode_changes(reader)?;
+                }
+                groups.groups.insert(name.clone(), group);
             }
             groups.starts.insert(name, start);
         }
@@ -73,9 +85,43 @@ impl Group {
         }
     }
 
-    fn decode(start: u64, reader: &mut Reader) -> Result<Self, DecodeError> {
+    fn encode_changes(&self, out: &mut Vec<u8>) {
+        let Updates { last: (number, stamp), first_attempts, former } = &self.updates;
+        out.put_u32(*number);
+        out.put_u64(stamp.0);
+        out.put_u32(first_attempts.unwrap_or(0));
+        out.put_varint(former.len() as u64);
+        for Former { settings, passed, is_continued } in former {
+            settings.encode(out);
+            passed.encode(out);
+            out.put_byte((*is_continued).into());
+        }
+        let Gaps { newest: (deleted, stream), accepted } = &self.gaps;
+        out.put_u64(deleted.0);
+        out.put_slice_with_len(stream.as_bytes());
+        out.put_u64(accepted.0);
+    }
+
+    fn decode_changes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        let last = (reader.u32("number")?, Stamp(reader.u64("stamp")?));
+        let first_attempts = Some(reader.u32("attempts")?).filter(|_| last != Default::default());
+        let former = (0..reader.count("former filters", 14)?).map(|_| {
+            let (settings, passed) = (Settings::decode(reader)?, Dots::decode(reader)?);
+            Ok(Former { settings, passed, is_continued: reader.byte("progress")? > 0 })
+        });
+        let former = former.collect::<Result<_, DecodeError>>()?;
+        self.updates = Updates { last, first_attempts, former };
+        let newest = (Stamp(reader.u64("stamp")?), get_text(reader)?);
+        self.gaps = Gaps { newest, accepted: Stamp(reader.u64("stamp")?) };
+        Ok(())
+    }
+
+    fn decode(start: Start, reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut group = Self {
-            start,
+            start: start.id,
+            started: start.stamp,
+            updates: Updates::default(),
+            gaps: Gaps::default(),
             settings: Settings::decode(reader)?,
             home: get_home(reader)?,
             passed: Dots::decode(reader)?,
@@ -110,7 +156,9 @@ impl Settings {
             list.iter().for_each(|text| out.put_slice_with_len(text.as_bytes()));
         }
         out.put_byte(
-            u8::from(self.is_regional) | if self.foreign.is_empty() { 0 } else { IS_FOREIGN },
+            u8::from(self.is_regional)
+                | if self.foreign.is_empty() { 0 } else { IS_FOREIGN }
+                | if self.is_paused { IS_PAUSED } else { 0 },
         );
         out.put_u32(self.timeout.as_millis().try_into().unwrap_or(u32::MAX));
         out.put_u32(self.attempts);
@@ -131,7 +179,8 @@ impl Settings {
             category,
             types,
             stream_prefixes,
-            is_regional: flags & !IS_FOREIGN > 0,
+            is_regional: flags & !(IS_FOREIGN | IS_PAUSED) > 0,
+            is_paused: flags & IS_PAUSED > 0,
             timeout: Duration::from_millis(reader.u32("time-out")?.into()),
             attempts: reader.u32("attempts")?,
             foreign: if flags & IS_FOREIGN == 0 { String::new() } else { get_text(reader)? },

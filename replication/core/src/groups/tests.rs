@@ -1,6 +1,8 @@
 //! A random model of one group: two regions, three members, and leaders that are lost. It runs the real
 //! sequencer, region and dispatch, and checks them against a plain ledger.
 
+mod updates;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use rand::rngs::SmallRng;
@@ -25,6 +27,7 @@ fn started(number: u32, is_regional: bool) -> Record {
         types: vec!["Placed".to_owned()],
         stream_prefixes: Vec::new(),
         is_regional,
+        is_paused: false,
         foreign: String::new(),
         timeout: Duration::from_secs(3),
         attempts: ATTEMPTS,
@@ -32,12 +35,16 @@ fn started(number: u32, is_regional: bool) -> Record {
     Record::Started { number, settings, home: name("eu"), after: Context::new() }
 }
 
+fn delayed_by(delay: Duration) -> Retries {
+    Retries { delay, attempts: None }
+}
+
 struct Site {
     region: Region,
     sequencer: Sequencer,
     on_their_way: VecDeque<Ticketed>,
     log: Vec<Bundle>,
-    /// Dispatch, with the time at which it began and the epoch of its home.
+    /// Dispatch, with the time at which it began and the number of its homes and filters.
     dispatch: Option<(Dispatch, Duration, u32)>,
 }
 
@@ -59,7 +66,14 @@ impl Site {
             .log
             .iter()
             .map(|bundle| (bundle.first_dot(), bundle.events()[0].stream.to_string()));
-        events.filter(|(_, stream)| stream.starts_with("order"))
+        let group = self.group();
+        let is_handled = move |dot: &Dot, stream: &str| {
+            group
+                .former()
+                .iter()
+                .any(|former| former.settings.has(stream) && former.has_passed(dot))
+        };
+        events.filter(move |(dot, stream)| group.settings.has(stream) && !is_handled(dot, stream))
     }
 }
 
@@ -89,7 +103,11 @@ struct World {
 
 impl World {
     fn new(seed: u64, is_regional: bool) -> Self {
-        let sites = REGIONS.map(|region| Site::of(&born(region), Vec::new()));
+        let sites = REGIONS.map(|region| {
+            let mut region = born(region);
+            accept(&mut region, &crate::Command::Finalize { format: crate::Format::NEWEST });
+            Site::of(&region, Vec::new())
+        });
         let rng = SmallRng::seed_from_u64(seed);
         let mut world = Self {
             rng,
@@ -113,7 +131,7 @@ impl World {
 
     fn retry_after(&mut self, site: usize, receipt: Receipt, millis: u64) -> Result<(), Refusal> {
         let record = Record::Settled(vec![(receipt, Outcome::Retry("later".to_owned()))]);
-        self.append(site, with_delay(record.event(GROUP), Duration::from_millis(millis)))
+        self.append(site, delayed_by(Duration::from_millis(millis)).put_into(record.event(GROUP)))
     }
 
     fn append(&mut self, site: usize, event: Event) -> Result<(), Refusal> {
@@ -156,6 +174,10 @@ impl World {
     }
 
     fn enter(&mut self, receipt: Receipt, outcome: &Outcome, not_before: u64) {
+        // The leader passes events that are not for the group.
+        if receipt.lane == 0 {
+            return;
+        }
         let fate = self.fates.entry(receipt.dot).or_default();
         assert!(!fate.is_done, "an event is settled after it was done");
         assert_eq!(receipt.attempt, fate.failures + 1, "only the owner settles");
@@ -206,25 +228,37 @@ impl World {
         if !group.settings.is_regional && group.home.region != name(REGIONS[nth]) {
             return Vec::new();
         }
-        let known =
-            self.sites[nth].dispatch.take().filter(|(.., epoch)| *epoch == group.home.epoch);
+        let era = group.home.epoch + group.former().len() as u32;
+        let known = self.sites[nth].dispatch.take().filter(|(.., epoch)| *epoch == era);
         let (mut dispatch, began, epoch) = known.unwrap_or_else(|| {
             let mut dispatch = Dispatch::new(&group, &self.sites[nth].region);
             (0..3).for_each(|member| {
                 assert!(dispatch.hear(Duration::ZERO, &group, &self.request(member)))
             });
-            (dispatch, self.now, group.home.epoch)
+            (dispatch, self.now, era)
         });
         let now = self.now - began;
         dispatch.set_clock(now, self.unix_ms());
         dispatch.hear(now, &group, request);
-        if let Some(read) = dispatch.wants(now, &group, request.credits) {
+        let stamped = |(dot, stream): (Dot, String)| {
+            // Lanes must be the same with and without a stamp.
+            let stamp = dot.seq.0.is_multiple_of(2).then_some(at(dot.seq.0));
+            Found::new(&group.settings, dot, &stream, stamp, 1)
+        };
+        let wanted = dispatch.wants(now, &group, request.credits);
+        for rest in dispatch.drained(9) {
+            let own = self.sites[nth].orders().filter(|(_, stream)| **stream == *rest.stream);
+            let mut next = Vec::from_iter(own.filter(|(dot, _)| !rest.after.covers_dot(dot)));
+            let mut read = self.sites[nth].region.frontier().clone();
+            if next.len() > dispatch.lane_events() {
+                next.truncate(dispatch.lane_events());
+                read = rest.after.clone();
+                next.iter().for_each(|(dot, _)| read.advance(&dot.origin, dot.seq));
+            }
+            dispatch.offer_rest(&group, rest, next.into_iter().map(stamped).collect(), &read);
+        }
+        if let Some(read) = wanted {
             let new = self.sites[nth].orders().filter(|(dot, _)| !read.covers_dot(dot));
-            let stamped = |(dot, stream): (Dot, String)| {
-                // Lanes must be the same with and without a stamp.
-                let stamp = dot.seq.0.is_multiple_of(2).then_some(at(dot.seq.0));
-                Found::new(&group.settings, dot, &stream, stamp, 1)
-            };
             let found = new.map(stamped).collect();
             dispatch.offer(&group, found, self.sites[nth].region.frontier().clone());
         }
@@ -253,7 +287,8 @@ impl World {
             return;
         }
         let mut held = self.members.iter().flat_map(|member| &member.held);
-        let attempt = |receipt: &Receipt| (receipt.start, receipt.dot.clone(), receipt.attempt);
+        let attempt =
+            |receipt: &Receipt| (receipt.start >> 8, receipt.dot.clone(), receipt.attempt);
         assert!(
             held.all(|other| attempt(other) != attempt(receipt)),
             "two members own {}",
@@ -343,11 +378,23 @@ impl World {
         let done: BTreeSet<_> =
             self.fates.iter().filter(|(_, fate)| fate.is_done).map(|(dot, _)| dot).collect();
         let passed = self.sites[0].group().skip(&Context::new());
-        for (dot, _) in self.sites[0].orders() {
+        let settings = &self.sites[0].group().settings;
+        for bundle in self.sites[0].log.iter().filter(|one| settings.has(&one.events()[0].stream)) {
+            let dot = bundle.first_dot();
             assert!(done.contains(&dot), "{dot} is skipped");
             assert!(passed.covers_dot(&dot), "there is a gap before {dot}");
         }
         assert_eq!(self.sites[0].group(), self.sites[1].group());
+    }
+
+    /// Adds the category `cart` to the group, unless the leader of its home refuses or is lost.
+    fn widen(&mut self, again_after: Option<Context>) {
+        for site in [0, 1] {
+            let group = self.sites[site].group().clone();
+            let settings = Settings { category: String::new(), ..group.settings.clone() };
+            let update = group.update_to(settings, again_after.clone()).unwrap();
+            let _ = self.write(site, &group.changed(Change::Update(update)));
+        }
     }
 
     /// Returns the next events for a member, after some milliseconds.
@@ -363,7 +410,11 @@ impl World {
 fn run(seed: u64) {
     println!("seed {seed}");
     let mut world = World::new(seed, seed.is_multiple_of(3));
-    (0..400).for_each(|_| world.step());
+    (0..200).for_each(|_| world.step());
+    if seed.is_multiple_of(2) {
+        world.widen(Some(Context::new()));
+    }
+    (0..200).for_each(|_| world.step());
     world.finish();
 }
 
@@ -587,7 +638,7 @@ fn of_two_creations_the_earlier_one_counts_in_any_order() {
                 started(1, time == 1),
                 &Dot { origin: origin("eu"), seq: Seq(time) },
                 at(time),
-                Duration::ZERO,
+                Retries::default(),
             );
         }
         assert!(groups.named(GROUP).unwrap().settings.is_regional);
@@ -606,7 +657,7 @@ fn a_long_run_of_other_events_is_passed_but_not_an_event_before_it() {
         cut(&[("eu", 20_000)]),
     );
     let (receipt, outcome) = dispatch.sweep(Duration::from_secs(1), &group).remove(0);
-    group.settle(receipt, outcome, at(1), Duration::ZERO);
+    group.settle(receipt, outcome, at(1), Retries::default());
     assert!(!group.has_passed(&dot));
     assert_eq!(group.skip(&cut(&[("eu", 5)])), cut(&[("eu", 20_000)]));
     assert_eq!(dispatch.sweep(Duration::from_secs(2), &group), []);
@@ -626,7 +677,7 @@ fn only_a_group_of_another_protocol_hands_out_two_events_of_a_stream_at_once() {
     for (record, at_once) in [(started(1, false), 1), (foreign(), 2)] {
         let dot = |seq| Dot { origin: origin("eu"), seq: Seq(seq) };
         let mut groups = Groups::default();
-        groups.take(GROUP, record, &dot(1), at(1), Duration::ZERO);
+        groups.take(GROUP, record, &dot(1), at(1), Retries::default());
         let group = groups.named(GROUP).unwrap();
         let mut dispatch = Dispatch::new(group, &world.sites[0].region);
         let request = Request { member: 1, number: 1, credits: 9, ..Default::default() };
@@ -648,7 +699,7 @@ fn a_postponed_event_holds_up_only_its_stream_and_keeps_its_attempt() {
     let world = World::new(0, false);
     let dot = |seq| Dot { origin: origin("eu"), seq: Seq(seq) };
     let mut groups = Groups::default();
-    groups.take(GROUP, started(1, false), &dot(1), at(1), Duration::ZERO);
+    groups.take(GROUP, started(1, false), &dot(1), at(1), Retries::default());
     let group = groups.named(GROUP).unwrap();
     let mut dispatch = Dispatch::new(group, &world.sites[0].region);
     let found = [(2, "order-1"), (3, "order-1"), (4, "order-2")]
@@ -690,23 +741,23 @@ fn many_receipts_come_back_whatever_their_neighbours_share() {
 fn recorded_records_keep_their_bytes() {
     let dot = Dot { origin: origin("eu"), seq: Seq(9) };
     let mut groups = Groups::default();
-    groups.take(GROUP, started(1, false), &dot, at(1), Duration::ZERO);
+    groups.take(GROUP, started(1, false), &dot, at(1), Retries::default());
     let start = groups.named(GROUP).unwrap().start;
     let receipt = Receipt { dot: dot.clone(), attempt: 2, from: Seq(7), lane: 5, start };
     assert_eq!(Receipt::decode(recorded("group-receipt", &receipt.encode())), Ok(receipt.clone()));
     let outcomes = [Outcome::Retry("later".into()), Outcome::Park("bad".into()), Outcome::Done];
     let settled = outcomes.map(|outcome| (receipt.clone(), outcome));
-    groups.take(GROUP, Record::Settled(settled[..2].to_vec()), &dot, at(2), Duration::ZERO);
+    groups.take(GROUP, Record::Settled(settled[..2].to_vec()), &dot, at(2), Retries::default());
     let mut bytes = Vec::new();
     groups.encode(&mut bytes);
     let mut reader = crate::codec::Reader::new(recorded("checkpoint-8-groups", &bytes));
     assert_eq!(Groups::decode(&mut reader).as_ref(), Ok(&groups));
     let mut delayed = Groups::default();
-    delayed.take(GROUP, started(1, false), &dot, at(1), Duration::ZERO);
+    delayed.take(GROUP, started(1, false), &dot, at(1), Retries::default());
     let retry = Record::Settled(settled[..1].to_vec());
-    let metadata = with_delay(retry.event(GROUP), Duration::from_secs(60)).metadata;
+    let metadata = delayed_by(Duration::from_secs(60)).put_into(retry.event(GROUP)).metadata;
     assert_eq!(metadata, [("delay-ms".to_owned(), "60000".to_owned())].into());
-    delayed.take(GROUP, retry, &dot, at(2), delay_in([("delay-ms", "60000")].into_iter()));
+    delayed.take(GROUP, retry, &dot, at(2), Retries::read([("delay-ms", "60000")].into_iter()));
     let mut bytes = Vec::new();
     delayed.encode(&mut bytes);
     let mut reader = crate::codec::Reader::new(recorded("checkpoint-groups-delayed", &bytes));

@@ -7,6 +7,7 @@ use super::admit::no_member;
 use super::overlay::{OnItsWay, Overlay};
 use super::{Sequencer, Submission};
 use crate::class::Home;
+use crate::context::Context;
 use crate::event::Event;
 use crate::groups::{self, Attempts, Change, GROUPS_MAX, Group, Outcome, Receipt, Record, Why};
 use crate::id::RegionName;
@@ -116,7 +117,9 @@ impl Check<'_> {
             }
             Record::Deleted { number } => {
                 self.is_current(*number == groups.next_number(self.name))?;
-                self.is_here(group?.home())
+                let group = group?;
+                self.is_here(group.home())?;
+                self.keeps_parked(group, None)
             }
             Record::Started { number, home, after, .. } => {
                 self.is_current(
@@ -124,7 +127,7 @@ impl Check<'_> {
                         && self.region.frontier().covers(after),
                 )?;
                 self.is_active(home)?;
-                match group {
+                match &group {
                     Ok(group) => self.is_current(group.home().region == *home)?,
                     Err(_) if groups.iter().len() < GROUPS_MAX => {}
                     Err(_) => {
@@ -138,13 +141,38 @@ impl Check<'_> {
                         )));
                     }
                 }
-                self.is_here(&Home { region: home.clone(), epoch: 1 })
+                self.is_here(&Home { region: home.clone(), epoch: 1 })?;
+                group.map_or(Ok(()), |group| self.keeps_parked(group, Some(after)))
             }
         }
     }
 
+    fn keeps_parked(&self, group: &Group, after: Option<&Context>) -> Result<(), Refusal> {
+        let keeps = self.event.metadata.contains_key(groups::KEEPS_PARKED);
+        if keeps { group.check_parked(after, "drop_parked") } else { Ok(()) }
+    }
+
     fn change(&self, group: &Group, change: &Change) -> Result<(), Refusal> {
         match change {
+            Change::Update(_) | Change::Gap { .. } | Change::AcceptGap
+                if !self.region.has_safe_defaults() =>
+            {
+                let problem = "can be changed only after `anabranch upgrade finalize`";
+                Err(Refusal::NotNow(Invalid::new("group", problem, 0, 0)))
+            }
+            Change::Update(update) => {
+                self.is_here(group.home())?;
+                let (old, new) = (group.settings(), &update.settings);
+                if !old.keeps_order() || !new.keeps_order() || old.is_regional != new.is_regional {
+                    let problem = "cannot change its protocol, or whether it is regional";
+                    return Err(Invalid::new("group", problem, 0, 0).into());
+                }
+                let next = group.update_to(new.clone(), update.again_after.clone());
+                let is_held = update.again_after.iter().all(|it| self.region.frontier().covers(it));
+                self.is_current(is_held && next.as_ref() == Some(update))
+            }
+            Change::Gap { .. } if group.settings().is_regional => Ok(()),
+            Change::Gap { .. } | Change::AcceptGap => self.is_here(group.home()),
             Change::HandOver { home, is_forced } => {
                 self.is_current(group.home().epoch.checked_add(1) == Some(home.epoch))?;
                 self.is_active(&home.region)?;

@@ -44,7 +44,8 @@ pub(super) struct Filled {
 
 /// Reason to read no further event.
 enum Stop {
-    /// A leader in an excluded region does not know the sizes of resident events, and hands out too many.
+    /// A leader in an excluded region does not know the sizes of resident events, and hands out too many. So does any leader
+    /// with replayed events.
     Full,
     Failed(NotRead),
 }
@@ -96,14 +97,15 @@ impl Filling {
             copies.split().freeze()
         };
         let mut missing = Vec::from_iter(receipts.iter().map(Some));
-        let mut resident_bytes = 0;
+        let (mut bytes, mut resident_bytes) = (0, 0);
         let mut withheld = None;
         let mut end = deliveries.len();
         let visited =
             visit(state.store(), at_hand, dots(receipts), |nth, source, request, event| {
-                if resident_bytes >= ANSWER_BYTES {
+                if resident_bytes >= ANSWER_BYTES || bytes >= 2 * ANSWER_BYTES {
                     return Err(Stop::Full);
                 }
+                bytes += event.encoded.len();
                 missing[nth] = None;
                 let bundle = source.bundle();
                 let payload = if settings.has(event.stream) {
@@ -135,7 +137,11 @@ impl Filling {
                 // Clients cannot decode the label of a resident event.
                 if event.is_resident() {
                     resident_bytes += event.payload.len();
-                } else if *takes_stored && matches!(payload, Plain::AsStored) {
+                } else if *takes_stored
+                    && matches!(payload, Plain::AsStored)
+                    && (settings.types.is_empty()
+                        || settings.types.iter().any(|kind| kind == event.kind))
+                {
                     let (event, stamp) = (copy(event.encoded), bundle.stamp().0);
                     deliveries[nth].stored = Some(Stored { event, stamp, revision, position });
                     return Ok(());

@@ -135,7 +135,8 @@ impl Answers {
         match answer {
             Ok(answer) => {
                 self.all.deliveries.extend(answer.deliveries);
-                self.all.timeout_ms = answer.timeout_ms;
+                (self.all.timeout_ms, self.all.attempts) = (answer.timeout_ms, answer.attempts);
+                self.all.gap = answer.gap.max(std::mem::take(&mut self.all.gap));
                 self.seen.context.merge(&session_token(answer.session_token)?.context);
             }
             Err(status) => self.failed = self.failed.take().or(Some(status)),

@@ -10,7 +10,8 @@ use anabranch_engine::gateway::Pass;
 use anabranch_engine::shard::ShardState;
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
-use anabranch_views::read::groups::scan;
+use anabranch_views::read::groups::Search;
+use anabranch_views::schemas::Lineage;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +56,7 @@ impl Selection {
             types: self.types.clone(),
             stream_prefixes: self.stream_prefixes.clone(),
             is_regional: false,
+            is_paused: false,
             timeout: Default::default(),
             attempts: 0,
             foreign: String::new(),
@@ -72,10 +74,16 @@ impl Selection {
         if selected == other.settings() && self.stream.is_empty() {
             return Ok(false);
         }
+        // Only the types of a group are known to follow the upcasters.
+        let lineage = if self.group.is_empty() {
+            Lineage::default()
+        } else {
+            Lineage::of(state, &self.category)?
+        };
         let is_selected = |event: &EventRef<'_>| {
             selected.has(event.stream)
                 && (self.stream.is_empty() || self.stream == event.stream)
-                && (self.types.is_empty() || self.types.iter().any(|kind| kind == event.kind))
+                && lineage.has_type(event.stream, event.kind, &self.types)
         };
         other.waits_in(state, cut, |event| !is_selected(event))
     }
@@ -107,9 +115,11 @@ impl Selection {
         let wanted = self.settings();
         let group = state.region(|region| region.groups().named(&self.group).ok().cloned());
         let mut read = group.as_ref().map(|group| group.skip(&Context::new())).unwrap_or_default();
+        let search =
+            Search::new(state, &wanted, group.as_ref().map_or(&[], |group| group.former()))?;
         loop {
             let mut found = false;
-            let step = scan(state, &wanted, read, |bundle, event| {
+            let step = search.scan(state, read, |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
                 let is_open = group.as_ref().is_none_or(|group| !group.has_passed(&dot));
                 found |= is_open && cut.covers_dot(&dot) && counts(event);

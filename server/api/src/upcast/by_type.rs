@@ -122,8 +122,10 @@ impl ByType {
             self.spec.from = From::Cursor(cursor.clone());
         }
         let _span = self.api.trace_frame(self.trace, &frame.content);
+        let gap = self.reader().take_gap().unwrap_or_default();
         let shards = self.api.gateway.shards();
         let mut response = answer(frame, payloads, shards, self.extras.clone()).await?;
+        response.gap = gap;
         if let Some(WireFrame::Batch(batch)) = &mut response.frame {
             let events = std::mem::take(&mut batch.events);
             let wanted = Some(Arc::clone(&self.wanted));

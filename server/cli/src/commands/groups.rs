@@ -3,6 +3,7 @@
 mod consume;
 mod kafka;
 mod show;
+mod update;
 mod webhook;
 
 use std::time::Duration;
@@ -20,8 +21,15 @@ use super::connect::{Connect, explain};
 /// docs/develop/consumer-groups.md has an introduction.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Create a consumer group; does nothing if it exists with the same settings
+    /// Create a consumer group; does nothing if it has the same settings, or had them before an update
     Create(Create),
+    Update(update::Args),
+    /// Deliver no further events of a group, until `resume`
+    Pause(Named),
+    /// Let a paused group continue
+    Resume(Named),
+    /// End the report that retention has deleted events before a group handled them
+    AcceptGap(Named),
     Consume(consume::Args),
     Webhook(webhook::Args),
     /// List all groups; Kafka groups are named kafka:NAME
@@ -54,13 +62,16 @@ pub enum Command {
     Replay(Parked),
     /// Remove events from the dead-letter queue without delivering them again
     Drop(Parked),
-    /// Restart a group from another position, and drop its parked events
+    /// Restart a group from another position
     Reset {
         #[command(flatten)]
         group: Named,
         /// First event: start, end, the date of its append, time:MS (milliseconds since 1970), or savepoint:NAME
         #[arg(value_name = "WHERE", value_parser = place)]
         to: Place,
+        /// Accept that the parked events before that position are never handled
+        #[arg(long)]
+        drop_parked: bool,
     },
     /// Save the position of a group under a name, for `reset` and `create`
     Savepoint {
@@ -68,6 +79,9 @@ pub enum Command {
         group: Named,
         /// Name of the savepoint; an earlier one of that name is replaced
         savepoint: String,
+        /// Accept that a group which begins there never gets the events that are parked now
+        #[arg(long)]
+        skip_parked: bool,
     },
     /// Move a group to another home region
     #[command(name = "move")]
@@ -82,7 +96,13 @@ pub enum Command {
         force: bool,
     },
     /// Delete a group; the events stay
-    Delete(Named),
+    Delete {
+        #[command(flatten)]
+        group: Named,
+        /// Accept that its parked events are never handled
+        #[arg(long)]
+        drop_parked: bool,
+    },
 }
 
 /// Group, and the nodes to ask
@@ -148,12 +168,12 @@ pub struct Create {
     /// Accept that the group gets the events that lose under a conflict policy
     #[arg(long)]
     count_losers: bool,
-    /// Time that a consumer has to acknowledge an event, in seconds
+    /// Time that a consumer has to acknowledge an event, in seconds. The default is 30
     #[arg(long = "ack-timeout", value_name = "SECONDS")]
-    #[arg(value_parser = super::times::seconds::<u32>, default_value_t = 30)]
-    settle_within: u32,
-    /// Number of failed attempts after which an event is parked (moved to the dead-letter queue)
-    #[arg(long, value_name = "N", default_value_t = 10)]
+    #[arg(value_parser = super::times::seconds::<u32>)]
+    settle_within: Option<u32>,
+    /// Number of failed attempts after which an event is parked (moved to the dead-letter queue); 0 means no limit
+    #[arg(long, value_name = "N", default_value_t = 0)]
     attempts: u32,
 }
 
@@ -219,6 +239,19 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Consume(args) => return consume::run(args).await,
         Command::Webhook(args) => return webhook::run(args).await,
         Command::Create(args) => create(args).await?,
+        Command::Update(args) => update::run(args).await?,
+        Command::Pause(group) => {
+            group.open().await?.update().paused(true).await.map_err(explain)?;
+            format!("{} is paused", group.name)
+        }
+        Command::Resume(group) => {
+            group.open().await?.update().paused(false).await.map_err(explain)?;
+            format!("{} continues", group.name)
+        }
+        Command::AcceptGap(group) => {
+            group.open().await?.accept_gap().await.map_err(explain)?;
+            format!("the gap of {} is accepted", group.name)
+        }
         Command::List { json, connect } => {
             let client = connect.client().await?;
             let own = client.groups().await.map_err(explain)?;
@@ -241,13 +274,24 @@ pub async fn run(command: Command) -> Result<Exit> {
             group.drop_parked(&events).await?;
             format!("parked events that are forgotten: {count}")
         }
-        Command::Reset { group, to } => {
+        Command::Reset { group, to, drop_parked } => {
             let client = group.connect.client().await?;
-            client.group(group.own()?).reset(to.find(&client).await?).await.map_err(explain)?;
+            client
+                .group(group.own()?)
+                .abandon_parked(drop_parked)
+                .reset(to.find(&client).await?)
+                .await
+                .map_err(explain)?;
             format!("{} is reset", group.name)
         }
-        Command::Savepoint { group, savepoint } => {
-            group.open().await?.save(&savepoint).await.map_err(explain)?;
+        Command::Savepoint { group, savepoint, skip_parked } => {
+            group
+                .open()
+                .await?
+                .abandon_parked(skip_parked)
+                .save(&savepoint)
+                .await
+                .map_err(explain)?;
             format!("the place of {} is saved as {savepoint}", group.name)
         }
         Command::HandOver { group: named, to, force } => {
@@ -256,8 +300,8 @@ pub async fn run(command: Command) -> Result<Exit> {
                 .map_err(explain)?;
             format!("{to} is the home of {}", named.name)
         }
-        Command::Delete(group) => {
-            group.open().await?.delete().await.map_err(explain)?;
+        Command::Delete { group, drop_parked } => {
+            group.open().await?.abandon_parked(drop_parked).delete().await.map_err(explain)?;
             format!("{} is deleted", group.name)
         }
     };
@@ -288,7 +332,7 @@ async fn create(args: Create) -> Result<String> {
         .home(args.home.unwrap_or_default())
         .regional(args.regional)
         .count_losers(args.count_losers)
-        .timeout(Duration::from_secs(args.settle_within.into()))
+        .timeout(Duration::from_secs(args.settle_within.unwrap_or(0).into()))
         .attempts(args.attempts);
     if let Some(category) = args.category {
         create = create.category(category);

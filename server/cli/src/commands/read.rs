@@ -149,6 +149,14 @@ pub fn from(text: &str) -> Result<From, String> {
     }
 }
 
+/// Warns that retention has deleted events of a stream, if there is one.
+pub fn say_gap(stream: Option<String>) {
+    if let Some(stream) = stream {
+        let line = format!("retention has deleted events of {stream} before they were read");
+        eprintln!("warning: {}", super::print::clean(&line));
+    }
+}
+
 /// Prints the events that exist now.
 pub async fn run(args: Args) -> Result<Exit> {
     args.save_cursor.as_deref().map(check_writable).transpose()?;
@@ -188,6 +196,7 @@ pub async fn run(args: Args) -> Result<Exit> {
             return Ok(Exit::Done);
         }
     }
+    say_gap(events.take_gap());
     if written(out.flush())?
         && let Some(file) = &args.save_cursor
     {

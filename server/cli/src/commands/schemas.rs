@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anabranch_client::event;
+use anabranch_client::{Client, event};
 use anabranch_core::json::{Json, Map};
 use anabranch_schema::{EVENT_TYPE, STREAM_PREFIX};
 use anyhow::{Context as _, Result};
@@ -11,7 +11,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use super::Exit;
 use super::append::tell;
 use super::connect::{Connect, explain};
-use super::print::harmless;
+use super::print::{clean, harmless};
 
 /// Manage schemas, which validate the payloads of a category and upcast old events
 ///
@@ -57,7 +57,10 @@ pub async fn run(command: Command) -> Result<Exit> {
             }
             let stream = format!("{STREAM_PREFIX}{category}");
             let set = event(EVENT_TYPE).payload(Json::Object(schema).to_string());
-            tell(&stream, connect.client().await?.append(&stream, set).await, false)
+            let client = connect.client().await?;
+            let exit = tell(&stream, client.append(&stream, set).await, false)?;
+            name_who_misses(&client, &category).await;
+            Ok(exit)
         }
         Command::Show { category, connect } => {
             let all = connect
@@ -71,6 +74,28 @@ pub async fn run(command: Command) -> Result<Exit> {
             let newest = newest.with_context(|| format!("{category} has no schema"))?;
             println!("{}", harmless(&Json::from_slice(&newest.payload)?.to_string()));
             Ok(Exit::Done)
+        }
+    }
+}
+
+/// Names the groups and webhooks of a category whose filter lacks a type that their own types now become.
+async fn name_who_misses(client: &Client, category: &str) {
+    let workers = client.workers().await.unwrap_or_else(|error| {
+        eprintln!(
+            "{}",
+            clean(&format!(
+                "cannot tell which groups miss a new type; see anabranch workers ({error})"
+            ))
+        );
+        Vec::new()
+    });
+    for worker in workers.iter().filter(|it| ["", category].contains(&&*it.category)) {
+        let (kind, name) = (super::workers::kind_of(worker), &worker.name);
+        for new in &worker.missed_types {
+            let line = format!(
+                "the {kind} {name} gets no events of the type {new}; run anabranch groups update {name} --add-type {new}"
+            );
+            eprintln!("warning: {}", clean(&line));
         }
     }
 }

@@ -106,6 +106,7 @@ async fn follow(
         if let Some(Ok(_)) = message {
             silence.heard(Instant::now()).iter().for_each(|line| eprintln!("{line}"));
         }
+        super::read::say_gap(subscription.take_gap());
         match message {
             Some(Ok(Message::Event(event))) => {
                 if !written(args.format.print(&mut out, &event))? {

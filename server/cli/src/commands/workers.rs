@@ -36,7 +36,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn kind_of(worker: &Worker) -> &'static str {
+pub(super) fn kind_of(worker: &Worker) -> &'static str {
     match worker.kind() {
         WorkerKind::Group => "group",
         WorkerKind::Webhook => "webhook",

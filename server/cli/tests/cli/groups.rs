@@ -1,6 +1,9 @@
 //! Consumer groups with real processes, and the commands of docs/develop/consumer-groups.md.
 
+pub mod changes;
+mod gaps;
 mod homes;
+mod order;
 mod parked;
 
 use std::cell::Cell;

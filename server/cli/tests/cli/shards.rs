@@ -52,6 +52,12 @@ fn the_page_about_groups_holds_with_four_shards() {
 }
 
 #[test]
+fn a_group_is_changed_in_all_shards() {
+    let (_dir, eu) = alone(4);
+    crate::groups::changes::a_wider_filter_asks_about_the_passed_events(&eu);
+}
+
+#[test]
 fn export_and_import_change_the_number_of_shards() {
     let (dir, mut from) = alone(1);
     let definition = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/definitions/stock.toml");

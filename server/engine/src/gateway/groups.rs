@@ -4,23 +4,24 @@
 
 mod failures;
 mod receipts;
+mod scanning;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anabranch_base::env::{Clock, blocking};
+use anabranch_base::env::Clock;
 use anabranch_core::groups::{
-    Dispatch, Found, Group, GroupRefused, HELD_MAX, Outcome, Receipt, Record, Request, Why,
-    with_delay,
+    Dispatch, Group, GroupRefused, HELD_MAX, Outcome, Receipt, Record, Request, Retries, Why,
 };
 use anabranch_core::refusal::Invalid;
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Dot, Refusal, RegionName};
 use anabranch_log::store::StoreError;
-use anabranch_views::read::groups::{Scanned, Search};
-use anabranch_views::retention::ParkedEvents;
+use anabranch_views::read::groups::Search;
+use anabranch_views::retention::GroupTidier;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -49,6 +50,7 @@ pub enum ClaimError {
 struct Era {
     term: u64,
     start: u64,
+    filters: usize,
     home: u32,
     members: u32,
 }
@@ -58,9 +60,10 @@ struct Running {
     began: Instant,
     dispatch: Mutex<Dispatch>,
     /// Held by the one request that reads the log for all.
-    reading: tokio::sync::Mutex<()>,
-    search: OnceLock<Search>,
-    parked: tokio::sync::Mutex<ParkedEvents>,
+    reading: tokio::sync::Mutex<Option<Search>>,
+    /// True once new upcasters have changed which events are for the group.
+    is_outdated: AtomicBool,
+    tidier: tokio::sync::Mutex<GroupTidier>,
 }
 
 /// Dispatches of one shard, each with the time of its last request.
@@ -100,7 +103,7 @@ impl Gateway {
     ) -> Result<Vec<Receipt>, ClaimError> {
         let claim = self.hear(shard, name, request)?;
         if claim.with(|_, _, group| group.is_full())? {
-            shard.drop_deleted(name, &mut *claim.running.parked.lock().await).await;
+            shard.tidy_group(name, &mut *claim.running.tidier.lock().await).await;
         }
         let mut applied = shard.state().applied();
         let mut leadership = shard.raft().leadership();
@@ -108,6 +111,7 @@ impl Gateway {
             applied.borrow_and_update();
             claim.sweep().await?;
             let is_end = claim.read(request.credits).await?;
+            claim.note_gap().await;
             let (taken, due, is_full) = claim.with(|dispatch, now, group| {
                 // A full group could not park the events that fail.
                 let is_full = group.is_full();
@@ -132,7 +136,7 @@ impl Gateway {
         }
     }
 
-    /// Does as [`claim`](Self::claim), but returns one event that has failed, even if it pauses or is out.
+    /// Does as [`claim`](Self::claim), but returns one event that has failed or is out.
     ///
     /// # Errors
     /// [`ClaimError`].
@@ -220,8 +224,10 @@ impl Gateway {
                 });
                 *tidied = Some(now);
             }
-            let known =
-                running.remove(name).map(|(known, _)| known).filter(|known| known.era == era);
+            let known = running
+                .remove(name)
+                .map(|(known, _)| known)
+                .filter(|known| known.era == era && !known.is_outdated.load(Ordering::Relaxed));
             let one = known.unwrap_or_else(|| {
                 let dispatch = Mutex::new(Dispatch::new(group, region));
                 Arc::new(Running {
@@ -229,8 +235,8 @@ impl Gateway {
                     began: now,
                     dispatch,
                     reading: Default::default(),
-                    search: OnceLock::new(),
-                    parked: Default::default(),
+                    is_outdated: AtomicBool::new(false),
+                    tidier: Default::default(),
                 })
             });
             running.insert(name.to_owned(), (Arc::clone(&one), now));
@@ -268,8 +274,11 @@ impl Gateway {
                 continue;
             }
             failures::hide_reasons(shard, &mut batch).await?;
-            let record =
-                Submission::from(with_delay(Record::Settled(batch.clone()).event(name), delay));
+            let retries = shard.state().region(|region| {
+                region.groups().named(name).map(|group| Retries::of(group, delay))
+            });
+            let record = Record::Settled(batch.clone()).event(name);
+            let record = Submission::from(retries.map_err(Refusal::from)?.put_into(record));
             match self
                 .append(call.clone().to(shard), Append { seen: seen.clone(), ..record.into() })
                 .await
@@ -321,7 +330,13 @@ fn era_of<'a>(shard: &Shard, region: &'a Region, name: &str) -> Result<(&'a Grou
     let members = region.membership().change();
     Ok((
         group,
-        Era { term: leadership.term, start: group.start(), home: group.home().epoch, members },
+        Era {
+            term: leadership.term,
+            start: group.start(),
+            filters: group.former().len(),
+            home: group.home().epoch,
+            members,
+        },
     ))
 }
 
@@ -333,7 +348,7 @@ impl Claim<'_> {
     ) -> Result<T, Refusal> {
         self.shard.state().region(|region| {
             let (group, era) = era_of(self.shard, region, self.name)?;
-            if era != self.running.era {
+            if era != self.running.era || self.running.is_outdated.load(Ordering::Relaxed) {
                 return Err(Refusal::no_leader(format!("group {} has just changed", self.name)));
             }
             let mut dispatch = self.running.dispatch.lock();
@@ -352,7 +367,8 @@ impl Claim<'_> {
             *outcome = Outcome::Done;
         }
         if !due.is_empty() {
-            let record = Record::Settled(due).event(self.name);
+            let retries = self.with(|_, _, group| Retries::of(group, Duration::ZERO))?;
+            let record = retries.put_into(Record::Settled(due).event(self.name));
             if let Err(error) =
                 self.shard.append_here(Some(Instant::now() + SWEEP_WITHIN), record.into()).await
             {
@@ -394,37 +410,11 @@ impl Claim<'_> {
         Ok((others, has_dropped))
     }
 
-    /// Reads a step of the log if more events are needed. Returns true if no further step is of use now.
-    async fn read(&self, credits: usize) -> Result<bool, ClaimError> {
-        let _reading = self.running.reading.lock().await;
-        let wanted = self.with(|dispatch, now, group| {
-            Some((dispatch.wants(now, group, credits)?, group.settings().clone()))
-        })?;
-        let state = Arc::clone(self.shard.state());
-        let wanted =
-            wanted.filter(|(read, _)| !state.region(|region| read.covers(region.frontier())));
-        let Some((read, settings)) = wanted else { return Ok(true) };
-        let running = Arc::clone(&self.running);
-        let (found, Scanned { read, is_end }) = blocking(move || {
-            let mut found = Vec::new();
-            let search = running.search.get_or_init(|| Search::of(&settings));
-            let step = search.scan(&*state, read, |bundle, event| {
-                let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-                let first = state.region(|region| {
-                    region.twins().copies_of(&dot.origin, dot.seq).first().cloned()
-                });
-                let stamp = bundle.stamp();
-                let one =
-                    Found::new(&settings, dot, event.stream, Some(stamp), event.encoded.len());
-                found.push(match first {
-                    Some(first) => one.behind(&settings, &first.dot, stamp),
-                    None => one,
-                });
-            });
-            step.map(|step| (found, step))
-        })
-        .await?;
-        self.with(|dispatch, _, group| dispatch.offer(group, found, read))?;
-        Ok(is_end)
+    /// Records a gap before any receipt passes the deleted events.
+    async fn note_gap(&self) {
+        let tidier = &mut *self.running.tidier.lock().await;
+        if tidier.may_have_gap(&**self.shard.state(), self.name) {
+            Box::pin(self.shard.tidy_group(self.name, tidier)).await;
+        }
     }
 }

@@ -38,6 +38,7 @@ pub mod cursors;
 mod failure;
 mod foreign;
 pub mod forward;
+mod gaps;
 mod graves;
 mod groups;
 mod hand_over;

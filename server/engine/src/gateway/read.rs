@@ -30,6 +30,7 @@ use anabranch_views::read::{
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 
+use super::gaps::GapWatch;
 use super::outcomes::{Settled, settled};
 use super::{Gateway, Pass, Taken, seen_in};
 use crate::shard::{Shard, ShardState};
@@ -61,6 +62,8 @@ pub struct Reading {
     judge: Option<Gateway>,
     /// Frame that waits for the outcomes of its events.
     held: Option<Frame>,
+    /// Set if the reader continues a cursor, or follows.
+    watch: Option<GapWatch>,
     _quotas: Vec<Taken>,
 }
 
@@ -91,12 +94,13 @@ impl Gateway {
         let (session, heartbeat) = (spec.session, spec.heartbeat);
         self.check_session(&session).await?;
         spec.session = seen_in_all(&session, &shards)?;
+        let watch = GapWatch::of(&spec, &shards);
         let states: Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
         let reader = Reader::open(states, spec, self.settings().reading.clone()).await?;
         // Events that have arrived during the wait are compared too.
         self.check_session(&session).await?;
         let reader = reader.having_seen(&session).on_account(Arc::clone(&pass.account));
-        Ok(Reading { reader, state, heartbeat, judge: None, held: None, _quotas: quotas })
+        Ok(Reading { reader, state, heartbeat, judge: None, held: None, watch, _quotas: quotas })
     }
 
     /// Counts events that are sent to a caller. A protocol may read more than it sends.
@@ -190,6 +194,11 @@ impl Reading {
         Ok(Frame { content: Content::Heartbeat { blocked_by }, cursor: None, token })
     }
 
+    /// Returns a stream in which retention has deleted events before the reader got them, once.
+    pub fn take_gap(&mut self) -> Option<String> {
+        self.watch.as_mut()?.found.take()
+    }
+
     /// Does the same as [`Reader::uncount`].
     pub fn uncount(&mut self, events: usize) {
         self.reader.uncount(events);
@@ -202,6 +211,9 @@ impl Reading {
         let Some(mut frame) = next else { return Ok(None) };
         if self.judge.is_some() {
             frame = self.judged(frame).await?;
+        }
+        if let Some((watch, cursor)) = self.watch.as_mut().zip(frame.cursor.as_ref()) {
+            watch.move_to(&cursor.context).await;
         }
         let mut payloads = Vec::new();
         match &frame.content {

@@ -67,6 +67,7 @@ impl Reports {
                 category: report.category.clone(),
                 lag_ms: report.lag_ms.saturating_add(aged_ms).max(earlier.lag_ms),
                 lag_events: None,
+                missed_types: Vec::new(),
                 problem: report.problem.clone().or(earlier.problem),
                 parked: report.parked,
                 silent_ms: silence.map_or(0, |silence| silence.as_millis() as u64),

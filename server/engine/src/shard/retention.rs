@@ -9,7 +9,7 @@ use std::time::Duration;
 use anabranch_core::Refusal;
 use anabranch_core::retention::{RetentionPolicy, Scope};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
-use anabranch_views::retention::{ParkedEvents, Sweeper};
+use anabranch_views::retention::{GroupTidier, Sweeper};
 use tokio::time::{Instant, sleep};
 
 use super::upkeep::step;
@@ -31,7 +31,7 @@ impl Shard {
 
     async fn enforce_rules(&self, first: Shard) {
         let mut sweeper = Sweeper::default();
-        let mut parked = BTreeMap::new();
+        let mut tidiers = BTreeMap::new();
         loop {
             sleep(SWEEP_EVERY).await;
             if !self.awaited_since_start().is_empty() {
@@ -49,45 +49,47 @@ impl Shard {
                     Sweeper::default()
                 });
             }
-            let mut known = std::mem::take(&mut parked);
-            for name in self.groups_to_tidy() {
-                let mut events = known.remove(&name).unwrap_or_default();
-                self.drop_deleted(&name, &mut events).await;
-                parked.insert(name, events);
+            let mut known = std::mem::take(&mut tidiers);
+            for (name, has_failures) in self.groups_to_tidy() {
+                let mut tidier: GroupTidier = known.remove(&name).unwrap_or_default();
+                if has_failures || tidier.may_have_gap(&**self.state(), &name) {
+                    self.tidy_group(&name, &mut tidier).await;
+                }
+                tidiers.insert(name, tidier);
             }
         }
     }
 
-    /// Returns the groups that may have parked a deleted event, if this node leads.
-    fn groups_to_tidy(&self) -> Vec<String> {
+    /// Returns the groups that a deletion or a new filter may concern, if this node leads. Says of each if it has failed events.
+    fn groups_to_tidy(&self) -> Vec<(String, bool)> {
         let leads = self.raft().leadership().borrow().ready;
         self.state().region(|region| {
-            if !leads || region.retention().deleted().is_empty() {
-                return Vec::new();
-            }
+            let has_deleted = !region.retention().deleted().is_empty();
+            let groups = region.groups().iter();
             let groups =
-                region.groups().iter().filter(|(_, group)| group.parked().next().is_some());
-            groups.map(|(name, _)| name.clone()).collect()
+                groups.filter(|(_, group)| leads && (has_deleted || !group.former().is_empty()));
+            groups.map(|(name, group)| (name.clone(), group.failures().next().is_some())).collect()
         })
     }
 
-    /// Lets a group forget its parked events that are deleted. After a failure, the next call tries again.
-    pub(crate) async fn drop_deleted(&self, group: &str, parked: &mut ParkedEvents) {
+    /// Lets a group notice deletions. After a failure, the next call tries again.
+    pub(crate) async fn tidy_group(&self, group: &str, tidier: &mut GroupTidier) {
         let state = Arc::clone(self.state());
         let name = group.to_owned();
-        let found;
-        (*parked, found, _) =
-            step(std::mem::take(parked), move |parked| parked.drop_deleted(&*state, &name)).await;
-        match found {
-            Ok(None) => {}
-            Ok(Some(record)) => {
-                let deadline = Instant::now() + APPEND_WITHIN;
-                if let Err(error) = self.append_here(Some(deadline), record.into()).await {
-                    tracing::debug!(group, %error, "deleted events stay parked for now");
-                }
+        let (mut used, found, _) =
+            step(std::mem::take(tidier), move |tidier| tidier.records(&*state, &name)).await;
+        let records = found.inspect_err(
+            |error| tracing::warn!(group, %error, "the events of a group cannot be read"),
+        );
+        for record in records.unwrap_or_default() {
+            let deadline = Instant::now() + APPEND_WITHIN;
+            if let Err(error) = self.append_here(Some(deadline), record.into()).await {
+                tracing::debug!(group, %error, "the group learns of deleted events later");
+                used = GroupTidier::default();
+                break;
             }
-            Err(error) => tracing::warn!(group, %error, "parked events cannot be read"),
         }
+        *tidier = used;
     }
 
     fn rules_of(&self, category: &str) -> Vec<(Scope, RetentionPolicy)> {

@@ -135,6 +135,7 @@ impl Terms {
             types,
             stream_prefixes,
             is_regional: false,
+            is_paused: false,
             timeout: Duration::from_millis(u32::MAX.into()),
             attempts: u32::MAX,
             foreign: serde_json::to_string(self).expect("terms have a JSON form"),

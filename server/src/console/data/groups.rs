@@ -98,7 +98,7 @@ fn failed(event: &ParkedEvent) -> Value {
     })
 }
 
-fn shown(GroupSummary { group, settings, home, parked }: GroupSummary) -> Value {
+fn shown(GroupSummary { group, settings, home, parked, .. }: GroupSummary) -> Value {
     let is_regional = settings.is_some_and(|settings| settings.regional);
     json!({ "name": group, "home": home, "regional": is_regional, "parked": parked })
 }

@@ -145,7 +145,7 @@ const table = (events, buttons) =>
 function place({ name }, { button, change, savepoint }) {
   const reset = (to, named, effect) => ({
     action: { reset: to },
-    question: `Reset ${name} to ${named}? ${effect} Parked events are forgotten.`,
+    question: `Reset ${name} to ${named}? ${effect}`,
     yes: "Yes, reset",
     done: `Reset ${name} to ${named}.`,
   });

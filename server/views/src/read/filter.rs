@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anabranch_core::atlas::access::{Permissions, Verb};
 use anabranch_core::event::category;
 use anabranch_core::query::{Item, Query};
-use anabranch_core::retention::{SETTINGS_PREFIX, settings_of};
+use anabranch_core::retention::{self, CUTS_RECORDED, SETTINGS_PREFIX, settings_of};
 use anabranch_core::{Context, EventRef, Origin, Seq};
 use anabranch_log::index::{Candidates, Direction, Wanted};
 use anabranch_log::store::{BundleSlice, PlacedEvent, Store, StoreError};
@@ -39,8 +39,19 @@ pub struct Filter {
     pub times: Option<Range<u64>>,
     /// True if a category also has the streams `$$STREAM`, with the settings of its streams. Needs one shard.
     pub with_settings: bool,
+    /// True if the records of deletions in the target's categories match too, whatever the other fields say.
+    pub with_truncations: bool,
     /// Rules of the reader, unless it may read everything.
     pub reader: Option<Arc<Permissions>>,
+}
+
+impl Filter {
+    /// Returns true if events of this stream can pass the prefixes and the reader's rules.
+    pub fn may_have(&self, stream: &str) -> bool {
+        let prefixes = &self.stream_prefixes;
+        (prefixes.is_empty() || prefixes.iter().any(|prefix| stream.starts_with(prefix)))
+            && self.reader.as_ref().is_none_or(|rules| rules.allow(Verb::Read, stream))
+    }
 }
 
 /// A test of names. It must always give the same answer for a name.
@@ -130,6 +141,9 @@ impl Selection {
         let items = items.iter().cloned().map(Name::Item).collect();
         let mut conditions = vec![items, streams, types, tested];
         conditions.retain(|names| !names.is_empty());
+        for names in conditions.iter_mut().filter(|_| filter.with_truncations) {
+            names.push(Name::Category(category(retention::PREFIX).to_owned()));
+        }
         Self { target, filter, conditions }
     }
 
@@ -142,10 +156,29 @@ impl Selection {
         let event = &placed.event;
         let time = || event.happened().unix_ms.unwrap_or(placed.stamp().unix_ms());
         let Filter { times, reader, query, .. } = &self.filter;
+        if let Some(is_wanted) = self.wants_truncation(&event.stream, &event.kind) {
+            return is_wanted;
+        }
         (self.conditions.is_empty() || self.has_names(&event.stream, &event.kind))
             && query.matches_view(event)
             && times.as_ref().is_none_or(|times| times.contains(&time()))
             && reader.as_ref().is_none_or(|rules| rules.allow(Verb::Read, &event.stream))
+    }
+
+    /// Returns `None` unless the event is the record of a deletion, and the reader asks for those.
+    #[inline]
+    fn wants_truncation(&self, stream: &str, kind: &str) -> Option<bool> {
+        let Filter { with_truncations, reader, .. } = &self.filter;
+        let of = stream
+            .strip_prefix(retention::PREFIX)
+            .filter(|_| *with_truncations && kind == CUTS_RECORDED)?;
+        let streams = Target::Category(of.to_owned());
+        let may_read =
+            |rules: &Arc<Permissions>| rules.allow_some(&Verb::Read.on(streams.streams()));
+        Some(
+            [&Target::All, &streams].contains(&&self.target)
+                && reader.as_ref().is_none_or(may_read),
+        )
     }
 
     fn has_names(&self, stream: &str, kind: &str) -> bool {
@@ -203,6 +236,7 @@ impl Selection {
     fn may_match(&self, event: &EventRef<'_>) -> bool {
         let query = &self.filter.query;
         self.conditions.is_empty()
+            || self.wants_truncation(event.stream, event.kind) == Some(true)
             || (self.has_names(event.stream, event.kind) && query.matches_ref(event))
     }
 

@@ -6,8 +6,8 @@ pub use search::{Scanned, Search};
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anabranch_core::groups::{Group, Settings};
-use anabranch_core::{Bundle, Context, Dot, EventRef, Region, RegionName, RequestRef, Stamp};
+use anabranch_core::groups::Group;
+use anabranch_core::{Context, Dot, EventRef, Region, RegionName, RequestRef, Stamp};
 use anabranch_log::store::{BundleRef, BundleSlice, PlacedEvent, Store, StoreError};
 
 use super::place::{Snapshot, cut_at, first_at_time};
@@ -15,16 +15,6 @@ use super::view::View;
 
 /// Largest number of events in the bundles that are [`AtHand`]. Decoding more would take too long.
 const AT_HAND_EVENTS: usize = 4_096;
-
-/// Does one step of a new [`Search`].
-pub fn scan(
-    view: &impl View,
-    settings: &Settings,
-    read: Context,
-    visitor: impl FnMut(&Bundle, &EventRef<'_>),
-) -> Result<Scanned, StoreError> {
-    Search::of(settings).scan(view, read, visitor)
-}
 
 /// Returns the events before the first one that is stamped at or after `unix_ms`.
 pub fn before_time(view: &impl View, unix_ms: u64) -> Result<Context, StoreError> {
@@ -157,7 +147,7 @@ impl Lag {
             let others = region.frontier().iter().filter(|(origin, _)| !counts(&origin.region));
             others.map(|(origin, seq)| (origin.clone(), seq)).collect()
         });
-        let search = Search::of(group.settings());
+        let search = Search::of(view, group)?;
         for _ in 0..steps {
             let step = search.scan(view, group.skip(&read), |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
@@ -179,13 +169,16 @@ impl Lag {
             }
             read = step.read;
         }
-        Ok(Self { is_partial: true, ..lag })
+        // Until the group has passed the rest, that is work too.
+        Ok(Self { is_partial: true, events: lag.events.max(1), ..lag })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use anabranch_core::groups::Settings;
 
     use super::super::testing::{Known, Site, event, world};
     use super::*;
@@ -196,6 +189,7 @@ mod tests {
             types: types.iter().map(|kind| (*kind).to_owned()).collect(),
             stream_prefixes: Vec::new(),
             is_regional: false,
+            is_paused: false,
             timeout: Duration::from_secs(1),
             attempts: 1,
             foreign: String::new(),
@@ -207,9 +201,10 @@ mod tests {
         let mut steps = Vec::new();
         loop {
             let mut found = Vec::new();
-            let step = scan(site, settings, read, |bundle, event| {
-                found.push(Dot { origin: bundle.origin().clone(), seq: event.seq });
-            });
+            let step =
+                Search::new(site, settings, &[]).unwrap().scan(site, read, |bundle, event| {
+                    found.push(Dot { origin: bundle.origin().clone(), seq: event.seq });
+                });
             let step = step.unwrap();
             steps.push(found);
             if step.is_end {
@@ -240,6 +235,20 @@ mod tests {
                 assert_eq!(steps(&sites[0], &settings, read.clone()).concat(), wanted);
             }
         }
+    }
+
+    #[test]
+    fn a_filter_of_types_follows_the_upcasters_of_each_category() {
+        let site = Site::new("eu", &["eu"], 1_000);
+        let settings = settings("", &["SentV3"]);
+        let mut before = Search::new(&*site, &settings, &[]).unwrap();
+        let schema = r#"{"upcasters": {"Sent": {"to": "SentV2"}, "SentV2": {"to": "SentV3"}}}"#;
+        let set = anabranch_core::Event::bare("$schema-mail".into(), "SchemaSet", schema.into());
+        let sent = ["mail-1", "fax-1"].map(|stream| event(stream, "Sent", 1));
+        site.append(1_000, vec![sent.into(), vec![set], vec![event("fax-1", "SentV3", 1)]]);
+        let found = steps(&site, &settings, Context::new()).concat();
+        assert_eq!(Vec::from_iter(found.iter().map(|dot| dot.seq.0)), [1, 4]);
+        assert!(!before.is_current(&*site).unwrap());
     }
 
     #[test]

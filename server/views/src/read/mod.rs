@@ -23,6 +23,7 @@ mod cuts;
 mod deleted;
 mod error;
 mod filter;
+pub(crate) mod gaps;
 mod given;
 mod global;
 mod global_back;
@@ -49,6 +50,7 @@ mod stretch;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod truncations;
 mod view;
 mod walk;
 
@@ -65,6 +67,7 @@ pub use cuts::{cut_within, position_covered};
 pub use deleted::{is_cut, is_deleted, is_deleted_in, unless_deleted};
 pub use error::ReadError;
 pub use filter::{Filter, NameTest};
+pub use gaps::Gaps;
 pub use given::covering;
 pub use listen::Listeners;
 pub(crate) use matching::first_stored;
@@ -74,5 +77,6 @@ pub use rollback::{is_stamp_surely_intact, is_surely_intact, last_stamps, replac
 pub use span::Span;
 pub use spec::{Direction, From, Spec, Target, Tuning};
 pub use stream::{newest, visit};
+pub use truncations::{TRUNCATED, truncation};
 pub use view::{NotCovered, View, await_covered};
 pub use walk::{Delivered, Run};

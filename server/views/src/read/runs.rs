@@ -72,10 +72,13 @@ fn pass(
         Some(wanted) => {
             let bundle = wanted.slice.bundle();
             let bytes = bundle.encoded().len();
+            let names =
+                |text: &&str| memchr::memmem::find(bundle.encoded(), text.as_bytes()).is_some();
             // A run would show the bytes of deleted events, and labels, which clients cannot decode.
             batch.is_decoded = batch.is_decoded
                 || bundle.has_resident()
                 || has_deleted(view, bundle)
+                || (batch.skips_saves && super::walk::OF_SAVES.iter().any(names))
                 || (batch.skips_copies
                     && view.region(|region| region.twins().has_any(&origin, start..end)));
             let taken = if bytes > RUN_BYTES_MAX || batch.is_decoded {

@@ -126,6 +126,13 @@ impl Spec {
         self.runs && everything && self.direction == Direction::Forwards
     }
 
+    /// Returns true if the records of saves are left out. A subscriber that saves its cursor would never come to rest.
+    pub(super) fn skips_saves(&self) -> bool {
+        let Filter { types, stream_prefixes, .. } = &self.filter;
+        let names_them = !types.is_empty() || stream_prefixes.iter().any(|it| it.starts_with('$'));
+        self.follow && self.target == Target::All && !self.with_copies && !names_them
+    }
+
     pub(super) fn has_query(&self) -> bool {
         !self.filter.query.items.is_empty()
     }
@@ -139,6 +146,14 @@ impl Spec {
         let backwards = self.direction == Direction::Backwards;
         if backwards && self.follow {
             return wrong("follow", "only a forward read can be followed");
+        }
+        let is_plain =
+            self.follow && !self.has_query() && !matches!(self.target, Target::Stream(_));
+        if self.filter.with_truncations && !is_plain {
+            return wrong(
+                "with_truncations",
+                "needs a subscription of a category, or of all streams",
+            );
         }
         match &self.from {
             From::Cursor(_) if backwards => wrong("cursor", "a cursor resumes forward reads only"),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use anabranch_core::groups::SAVEPOINT_PREFIX;
 use anabranch_core::refusal::Withheld;
 use anabranch_core::{Context, ReadOrder, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
@@ -11,6 +12,9 @@ use super::copies::is_left_to_twin;
 use super::deleted::{is_deleted, without_spent_payload};
 use super::filter::Selection;
 use super::view::View;
+
+/// Beginnings of the streams that the saving of a cursor writes to.
+pub(super) const OF_SAVES: [&str; 2] = [SAVEPOINT_PREFIX, "$audit-"];
 
 /// An event as it is delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub(super) struct Batch {
     pub(super) payloads_required: bool,
     /// True if the reader gets one copy of a retried event.
     pub(super) skips_copies: bool,
+    /// True if the reader gets no savepoints and no audit records.
+    pub(super) skips_saves: bool,
     /// The event before which it has ended for that reason.
     pub(super) withheld: Option<Withheld>,
     /// Streams of the deleted events that were left out.
@@ -63,6 +69,7 @@ impl Batch {
             is_decoded: false,
             payloads_required: false,
             skips_copies: false,
+            skips_saves: false,
             withheld: None,
             deleted_in: BTreeSet::new(),
             bytes: 0,
@@ -129,6 +136,10 @@ impl Batch {
             if !self.deleted_in.contains(&*event.event.stream) {
                 self.deleted_in.insert(event.event.stream.to_string());
             }
+            return None;
+        }
+        if self.skips_saves && OF_SAVES.iter().any(|prefix| event.event.stream.starts_with(prefix))
+        {
             return None;
         }
         let order = global_position.map_or(ReadOrder::Regional, |_| ReadOrder::Global);

@@ -112,7 +112,7 @@ impl Need {
 
 /// Refuses a record that no call of the API makes, and that would take memory on every node.
 fn check_form(stream: &str, name: &str, record: &groups::Record) -> Result<(), Invalid> {
-    let is_too_large = matches!(record, groups::Record::Started { settings, .. } if settings.filter_bytes() > FILTER_BYTES);
+    let is_too_large = record.settings().is_some_and(|new| new.filter_bytes() > FILTER_BYTES);
     if is_too_large || record.stream(name) != stream {
         return Err(Invalid::new("events", format!("has a bad record of group {name:.100}"), 0, 0));
     }
@@ -128,7 +128,7 @@ fn of_record(groups: &Groups, name: &str, record: &groups::Record) -> Result<Vec
             Err(Why::Outdated.of(name, None).into())
         }
         Started { settings, .. } => Ok([known.unwrap_or_default(), of_group(settings)].concat()),
-        _ => Ok(known?),
+        _ => Ok([known?, record.settings().map(of_group).unwrap_or_default()].concat()),
     }
 }
 

@@ -147,6 +147,7 @@ fn a_record_of_a_group_must_be_small_and_in_its_own_stream() {
             types: Vec::new(),
             stream_prefixes,
             is_regional: false,
+            is_paused: false,
             foreign: String::new(),
             timeout: Default::default(),
             attempts: 1,

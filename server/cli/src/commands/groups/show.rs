@@ -79,7 +79,7 @@ pub fn one(group: DescribeGroupResponse, is_json: bool) -> Result<String> {
     Ok(text)
 }
 
-fn headline(GroupSummary { group, settings, home, parked }: &GroupSummary) -> String {
+fn headline(GroupSummary { group, settings, home, parked, paused, gap }: &GroupSummary) -> String {
     let settings = settings.clone().unwrap_or_default();
     let filter = settings.filter.unwrap_or_default();
     let parts = [
@@ -93,10 +93,18 @@ fn headline(GroupSummary { group, settings, home, parked }: &GroupSummary) -> St
         .map(|(part, value)| format!("{part} {value}, "))
         .collect();
     let scope = if settings.regional { "regional, " } else { "" };
-    clean(&format!("{group}: {parts}{scope}home {home}, {parked} parked"))
+    let paused = if *paused { ", paused" } else { "" };
+    let gap = if gap.is_empty() {
+        String::new()
+    } else {
+        format!("; retention has deleted unhandled events of {gap}")
+    };
+    clean(&format!("{group}: {parts}{scope}home {home}, {parked} parked{paused}{gap}"))
 }
 
-pub fn as_json(GroupSummary { group, settings, home, parked }: &GroupSummary) -> Value {
+pub fn as_json(
+    GroupSummary { group, settings, home, parked, paused, gap }: &GroupSummary,
+) -> Value {
     let settings = settings.clone().unwrap_or_default();
     let filter = settings.filter.unwrap_or_default();
     json!({
@@ -109,6 +117,8 @@ pub fn as_json(GroupSummary { group, settings, home, parked }: &GroupSummary) ->
         "timeout_ms": settings.timeout_ms,
         "attempts": settings.attempts,
         "parked": parked,
+        "paused": paused,
+        "gap": Some(gap).filter(|stream| !stream.is_empty()),
     })
 }
 

@@ -84,12 +84,12 @@ async fn an_appended_record_cannot_park_an_event_that_is_not_for_the_group() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_gone_has_used_an_attempt() {
+async fn a_member_that_is_gone_uses_an_attempt_once_its_time_is_up() {
     let (_dir, eu) = one_region();
     let client = client("eu", &eu);
     client.append("job-1", [event("Poison"), event("Fine")]).await.unwrap();
     let group = client.group("work");
-    group.create().category("job").attempts(2).timeout(Duration::from_secs(3_600)).await.unwrap();
+    group.create().category("job").attempts(2).timeout(Duration::from_secs(2)).await.unwrap();
     for wanted in [("Poison", 1), ("Poison", 2), ("Fine", 1)] {
         let delivery = only(&group.member()).await;
         assert_eq!((&*delivery.event.kind, delivery.attempt), wanted);

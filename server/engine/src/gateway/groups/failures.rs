@@ -1,19 +1,23 @@
 //! Checks failures before they are recorded. Every node keeps them in memory, and a member can make receipts up.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_core::event::LINK;
-use anabranch_core::groups::{CLIENT_GONE, Group, Outcome, PARKED_MAX, Receipt, Why};
+use anabranch_core::groups::{
+    CLIENT_GONE, Group, LANES_MAX, Outcome, PARKED_MAX, Receipt, Settings, Why,
+};
 use anabranch_core::{Context, Dot, EventView, Refusal};
 use anabranch_log::store::StoreError;
 use anabranch_views::read::groups::by_dots;
+use anabranch_views::schemas::Lineage;
 
 use crate::shard::Shard;
 
-/// Largest number of events that have failed and will come again. A dispatch holds fewer events than this.
-const FAILING_MAX: usize = 100_000;
+/// Largest number of events that have failed and will come again. A dispatch holds fewer streams than this.
+const FAILING_MAX: usize = LANES_MAX + 2 * PARKED_MAX;
 /// Reasons that are recorded for the failure of a resident event, and of a link.
 const NOT_KEPT: &str = "it is resident, so the reason is not kept";
 const NOT_KEPT_FOR_LINK: &str = "it may link to a resident event, so the reason is not kept";
@@ -40,12 +44,14 @@ pub(in crate::gateway) async fn refused_failures(
     }
     let settings =
         state.region(|region| region.groups().named(name).map(|group| group.settings().clone()))?;
-    let store = state.store().clone();
+    let view = Arc::clone(state);
     let is_for_group = blocking(move || {
-        by_dots(&store, dots, |one| {
-            let types = &settings.types;
-            let has_type = types.is_empty() || types.iter().any(|kind| **kind == *one.event.kind);
-            settings.has(&one.event.stream) && (has_type || one.event.is_stub())
+        let Settings { category, types, .. } = &settings;
+        let lineage =
+            if types.is_empty() { Lineage::default() } else { Lineage::of(&*view, category)? };
+        by_dots(view.store(), dots, |one| {
+            let EventView { stream, kind, .. } = &one.event;
+            settings.has(stream) && (lineage.has_type(stream, kind, types) || one.event.is_stub())
         })
     })
     .await

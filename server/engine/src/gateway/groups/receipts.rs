@@ -3,7 +3,7 @@
 //! A receipt also passes a range of events before its own. A made-up range could skip the whole log. And each made-up
 //! receipt could leave a gap, which every node keeps in memory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
@@ -16,7 +16,7 @@ use super::era_of;
 use crate::gateway::Gateway;
 use crate::shard::{Shard, ShardState};
 
-/// Number of ranges of passed events from which only receipts with a lease count. A dispatch leaves fewer gaps.
+/// Number of ranges of passed events from which only receipts with a lease count. Only a long backlog leaves that many.
 const RANGES_MAX: usize = 100_000;
 
 impl Gateway {
@@ -112,7 +112,7 @@ fn unreadable(error: StoreError) -> Refusal {
 /// Returns the events whose receipts would also pass an event that the group has yet to handle. Waits for the disk.
 fn skipping(state: &ShardState, name: &str, mut open: Vec<Receipt>) -> Result<Vec<Dot>, Refusal> {
     let group = state.region(|region| region.groups().named(name).cloned())?;
-    let search = Search::of(group.settings());
+    let search = Search::of(state, &group).map_err(unreadable)?;
     let frontier = state.frontier();
     let mut read = Context::new();
     let mut found = Vec::new();
@@ -122,16 +122,21 @@ fn skipping(state: &ShardState, name: &str, mut open: Vec<Receipt>) -> Result<Ve
                 open.iter().filter(|one| one.dot.origin == *origin).map(|one| one.from).min();
             read.advance(origin, first.map_or(end, |first| Seq(first.0.saturating_sub(1))));
         }
-        let mut waiting = BTreeSet::new();
+        // Each event, with the former filters that select it too.
+        let mut waiting = BTreeMap::new();
         let step = search
             .scan(state, group.skip(&read), |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-                waiting.extend((!group.has_passed(&dot)).then_some(dot));
+                let former = group.former().iter().map(|it| search.selects(&it.settings, event));
+                waiting.extend((!group.has_passed(&dot)).then(|| (dot, Vec::from_iter(former))));
             })
             .map_err(unreadable)?;
         let skips = |one: &mut Receipt| {
             let first = Dot { seq: one.from, ..one.dot.clone() };
-            waiting.range(first..one.dot.clone()).next().is_some()
+            let edition = group.edition_of(one).unwrap_or(usize::MAX);
+            waiting
+                .range(first..one.dot.clone())
+                .any(|(_, former)| former.get(edition) != Some(&false))
         };
         found.extend(open.extract_if(.., skips).map(|one| one.dot));
         read = step.read;

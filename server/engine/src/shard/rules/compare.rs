@@ -115,11 +115,13 @@ impl Pair<'_> {
         for name in changed {
             let versions = states.map(|state| state.region(|region| version(region, &name)));
             let found = GroupSteps::find(states[0], states[1], *shard, &name)?;
-            let Some(GroupSteps { start, hand_over }) = found else { continue };
-            if start.is_none() && hand_over.is_none() {
+            let Some(GroupSteps { start, hand_over, update }) = found else { continue };
+            // The settings are compared only between two copies of one start, in one home.
+            let is_aligned = start.is_none() && hand_over.is_none();
+            if is_aligned && update.is_none() {
                 agreed.insert(name, versions);
             } else if let Some(GroupStep { event, .. }) =
-                start.into_iter().chain(hand_over).find(is_due)
+                start.into_iter().chain(hand_over).chain(update.filter(|_| is_aligned)).find(is_due)
             {
                 self.found.push(Repair {
                     shard: *shard,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::class::Home;
-use anabranch_core::groups::{self, Change, Record, Settings};
+use anabranch_core::groups::{self, Change, Group, Record, Settings};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Dot, Event, RegionName, SessionToken, ShardId, Stamp};
 use anabranch_log::index::Direction;
@@ -35,12 +35,17 @@ pub struct GroupStep {
     pub undoes: Option<(Dot, Stamp)>,
 }
 
-/// Number of a group's next start, and the id of its present start with its home. Each change by an operator alters it.
-pub(super) type Version = (u32, Option<(u64, Home)>);
+/// Number of a group's next start, the id of its present start with its home, and the number of its updates. Each change by an
+/// operator alters it.
+pub(super) type Version = (u32, Option<(u64, Home)>, u32);
 
 pub(super) fn version(region: &Region, name: &str) -> Version {
     let group = region.groups().named(name).ok();
-    (region.groups().next_number(name), group.map(|group| (group.start(), group.home().clone())))
+    (
+        region.groups().next_number(name),
+        group.map(|group| (group.start(), group.home().clone())),
+        group.map_or(0, Group::updates),
+    )
 }
 
 /// A group in one shard, by its last start or deletion.
@@ -63,13 +68,15 @@ struct Live {
     /// Hand-over to the present home.
     moved: Option<(Dot, Stamp)>,
     is_forced: bool,
+    /// Number of the last filter that has gone through the log again, or 0.
+    again: u8,
 }
 
 impl Last {
     /// Returns `None` if the group changes meanwhile.
     fn read(state: &ShardState, name: &str) -> Result<Option<Self>, StoreError> {
         let stream = groups::stream_of(name);
-        let ((next, group), head) =
+        let ((next, group, _), head) =
             state.region(|region| (version(region, name), region.stream(&stream)));
         let Some(head) = head else { return Ok(Some(Self::default())) };
         let is_start = |dot: &Dot, start| {
@@ -82,6 +89,7 @@ impl Last {
         };
         let mut moved = None;
         let mut is_forced = false;
+        let mut again = 0;
         for revision in (0..head.next_revision).rev() {
             let Some(one) =
                 state.store().read_applied(&stream, revision, Direction::Forward, 1, 1)?.pop()
@@ -98,7 +106,16 @@ impl Last {
                         let place = place_in(&one);
                         (
                             number,
-                            Some(Live { start, home, settings, after, place, moved, is_forced }),
+                            Some(Live {
+                                start,
+                                home,
+                                settings,
+                                after,
+                                place,
+                                moved,
+                                is_forced,
+                                again,
+                            }),
                         )
                     }
                     (
@@ -109,6 +126,12 @@ impl Last {
                         Some(now),
                     ) if start == now.0 && home == now.1 => {
                         (moved, is_forced) = (written, by_force);
+                        continue;
+                    }
+                    (Ok(Record::Changed { start, change: Change::Update(update) }), Some(now))
+                        if start == now.0 && update.again_after.is_some() =>
+                    {
+                        again = again.max(update.edition);
                         continue;
                     }
                     _ => continue,
@@ -150,6 +173,7 @@ pub struct GroupSteps {
     /// Creation, reset or deletion.
     pub start: Option<GroupStep>,
     pub(super) hand_over: Option<GroupStep>,
+    pub(super) update: Option<GroupStep>,
 }
 
 impl GroupSteps {
@@ -168,7 +192,12 @@ impl GroupSteps {
         else {
             return Ok(None);
         };
+        let wanted =
+            first.region(|region| region.groups().named(name).map(|it| it.settings().clone()));
         Ok(Some(Self {
+            update: wanted.ok().and_then(|wanted| {
+                other.region(|region| update(region, name, wanted, &original, &copy))
+            }),
             start: other.region(|region| start(region, shard, name, &original, &copy)),
             hand_over: first.region(|region| hand_over(region, name, &original, &copy)),
         }))
@@ -209,6 +238,21 @@ fn start(
     let is_outdated = is_older && copy.follows.0 < original_number;
     let undoes = copy.written.clone().filter(|_| !is_outdated);
     Some(GroupStep { event: Event { metadata, ..record.event(name) }, writer, undoes })
+}
+
+fn update(
+    other: &Region,
+    name: &str,
+    wanted: Settings,
+    original: &Last,
+    copy: &Last,
+) -> Option<GroupStep> {
+    let group = other.groups().named(name).ok().filter(|group| *group.settings() != wanted)?;
+    let (original, held) = (original.live.as_ref()?, copy.live.as_ref()?);
+    let again_after =
+        (usize::from(original.again) > group.former().len()).then(|| held.after.clone());
+    let event = group.changed(Change::Update(group.update_to(wanted, again_after)?)).event(name);
+    Some(GroupStep { event, writer: held.home.region.clone(), undoes: None })
 }
 
 fn hand_over(first: &Region, name: &str, original: &Last, copy: &Last) -> Option<GroupStep> {

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use anabranch_core::groups::Settings;
+use anabranch_core::groups::{Former, Group, Settings};
 use anabranch_core::retention::TOMBSTONED;
-use anabranch_core::{Bundle, Context, EventRef, Seq};
+use anabranch_core::{Bundle, Context, Dot, EventRef, Seq};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 use serde::Deserialize;
@@ -17,6 +17,7 @@ use crate::read::filter::Selection;
 use crate::read::place::{Snapshot, cut_at, first_uncovered};
 use crate::read::sieve::Sieve;
 use crate::read::{Filter, Target, View, names};
+use crate::schemas::{Lineage, set_within};
 
 /// Number of events that one step reads, and bytes of events for the group at which it ends earlier.
 const STEP_EVENTS: usize = 2_048;
@@ -40,8 +41,14 @@ struct Terms {
 }
 
 /// Search for the events of a group.
+#[derive(Clone)]
 pub struct Search {
     settings: Settings,
+    former: Arc<[Former]>,
+    lineage: Arc<Lineage>,
+    /// Position before which `lineage` has all schemas.
+    checked: u64,
+    step_events: usize,
     selection: Selection,
     names: Arc<names::Filter>,
     /// True if the stream that has the bare name of the category is left out.
@@ -49,11 +56,22 @@ pub struct Search {
 }
 
 impl Search {
-    /// Prepares the search. With a pattern, that may take some milliseconds.
-    pub fn of(settings: &Settings) -> Self {
+    /// Prepares the search for the events that a group has not handled under a former filter. Waits for the disk.
+    pub fn of(view: &impl View, group: &Group) -> Result<Self, StoreError> {
+        Self::new(view, group.settings(), group.former())
+    }
+
+    /// Does the same for these settings, and these former filters. With a pattern, that may take some milliseconds.
+    pub fn new(
+        view: &impl View,
+        settings: &Settings,
+        former: &[Former],
+    ) -> Result<Self, StoreError> {
+        let checked = view.region(|region| region.position());
+        let lineage = lineage_for(view, settings, former)?;
         let Terms { source, filter } = serde_json::from_str(&settings.foreign).unwrap_or_default();
         let names = Arc::new(names::Filter::new(filter).unwrap_or_default());
-        let mut filter = Filter { types: settings.types.clone(), ..names.coarse() };
+        let mut filter = Filter { types: lineage.with_older(&settings.types), ..names.coarse() };
         if !settings.stream_prefixes.is_empty() {
             filter.stream_prefixes.clone_from(&settings.stream_prefixes);
         }
@@ -65,12 +83,50 @@ impl Search {
         } else {
             Target::Category(settings.category.clone())
         };
-        Self {
+        Ok(Self {
             settings: settings.clone(),
+            former: former.into(),
+            lineage: Arc::new(lineage),
+            checked,
+            step_events: STEP_EVENTS,
             selection: Selection::new(target, filter),
             names,
             needs_id,
-        }
+        })
+    }
+
+    /// Returns the search within one of the group's streams, with steps of this many events.
+    pub fn within(&self, stream: &str, step_events: usize) -> Self {
+        let filter =
+            Filter { types: self.lineage.with_older(&self.settings.types), ..Filter::default() };
+        let selection = Selection::new(Target::Stream(stream.to_owned()), filter);
+        Self { selection, step_events, ..self.clone() }
+    }
+
+    /// Returns false if the upcasters have changed since the search was prepared. Its last step may then have missed events.
+    pub fn is_current(&mut self, view: &impl View) -> Result<bool, StoreError> {
+        let end = view.region(|region| region.position());
+        let is_current = self.settings.types.is_empty()
+            || set_within(view, self.checked..end)?.is_empty()
+            || lineage_for(view, &self.settings, &self.former)? == *self.lineage;
+        self.checked = if is_current { end } else { self.checked };
+        Ok(is_current)
+    }
+
+    /// Returns true if a filter, this one or a former one, selects an event. The type of a stub is not known.
+    pub fn selects(&self, filter: &Settings, event: &EventRef<'_>) -> bool {
+        filter.has(event.stream)
+            && (event.is_stub() || self.lineage.has_type(event.stream, event.kind, &filter.types))
+    }
+
+    /// Returns true if the group has handled the event, or a copy of it, under a former filter.
+    pub fn was_handled(&self, view: &impl View, dot: &Dot, event: &EventRef<'_>) -> bool {
+        self.former.iter().filter(|former| self.selects(&former.settings, event)).any(|former| {
+            former.has_passed(dot)
+                || view.region(|region| {
+                    region.twins().of(&dot.origin, dot.seq).any(|twin| former.has_passed(&twin.dot))
+                })
+        })
     }
 
     /// Shows `visitor` the next events for the group after those in `read`, in the order of the log.
@@ -88,7 +144,7 @@ impl Search {
         let kept = if category.is_empty() { 0 } else { first_kept_in(view, category) };
         // The log may hold more than the region has taken in.
         let mut sieve = Sieve::new(covered.max(kept)..snapshot.position, Direction::Forward);
-        let mut left = STEP_EVENTS;
+        let mut left = self.step_events;
         let mut bytes = 0;
         for _ in 0..STEP_RANGES {
             if sieve.open.is_empty() || left == 0 || bytes >= STEP_BYTES {
@@ -106,6 +162,12 @@ impl Search {
                     if new.contains(&event.seq)
                         && self.has(event)
                         && !is_deleted_in(view, bundle, event)
+                        && (self.former.is_empty()
+                            || !self.was_handled(
+                                view,
+                                &Dot { origin: bundle.origin().clone(), seq: event.seq },
+                                event,
+                            ))
                     {
                         bytes += event.encoded.len();
                         visitor(bundle, event);
@@ -124,16 +186,31 @@ impl Search {
         Ok(Scanned { read, is_end: sieve.open.is_empty() })
     }
 
-    fn has(&self, &EventRef { stream, kind, .. }: &EventRef<'_>) -> bool {
-        let Settings { types, category, .. } = &self.settings;
+    /// Returns true if the present filter selects an event.
+    pub fn has(&self, event: &EventRef<'_>) -> bool {
+        let EventRef { stream, kind, .. } = *event;
+        let category = &self.settings.category;
         let is_of_source = match &self.selection.target {
             Target::Stream(only) => only == stream,
             Target::Category(_) | Target::All => !self.needs_id || stream != category,
         };
         // The member decides about a tombstone, which has another type there, and reports a pattern that fails.
         is_of_source
-            && self.settings.has(stream)
-            && (types.is_empty() || types.iter().any(|wanted| wanted == kind))
+            && self.selects(&self.settings, event)
             && (kind == TOMBSTONED || self.names.passes(stream, kind).unwrap_or(true))
+    }
+}
+
+/// Returns the upcasters that these filters depend on. The subscriptions of other protocols know none.
+fn lineage_for(
+    view: &impl View,
+    settings: &Settings,
+    former: &[Former],
+) -> Result<Lineage, StoreError> {
+    let mut filters = former.iter().map(|former| &former.settings).chain([settings]);
+    if settings.keeps_order() && filters.any(|filter| !filter.types.is_empty()) {
+        Lineage::of(view, &settings.category)
+    } else {
+        Ok(Lineage::default())
     }
 }

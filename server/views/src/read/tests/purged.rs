@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anabranch_core::groups::Settings;
 
 use super::*;
-use crate::read::groups::{by_dots, purged, scan};
+use crate::read::groups::{Search, by_dots, purged};
 use crate::read::testing::{deleting_world, settle};
 use crate::read::{View, cut_abroad, is_deleted, revisions};
 use crate::retention::{before_revision, too_many};
@@ -159,15 +159,17 @@ fn groups_limits_and_places_of_other_regions_mean_the_same_events() {
         types: Vec::new(),
         stream_prefixes: Vec::new(),
         is_regional: false,
+        is_paused: false,
         timeout: Duration::from_secs(1),
         attempts: 1,
         foreign: String::new(),
     };
     let of_group = |site: &Site, read: &Context| {
         let mut found = Vec::new();
-        let step = scan(site, &settings, read.clone(), |bundle, event| {
-            found.push((bundle.origin().clone(), event.seq));
-        });
+        let step =
+            Search::new(site, &settings, &[]).unwrap().scan(site, read.clone(), |bundle, event| {
+                found.push((bundle.origin().clone(), event.seq));
+            });
         (found, step.unwrap().read)
     };
     for seed in 0..3 {
