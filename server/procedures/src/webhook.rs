@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use anabranch_client::wire::{ReportRequest, WorkerKind, WorkerProblem};
 use anabranch_client::{Client, Delivery, Dot, Event, Group, Outcome, ReadError, WriteLost};
+use anabranch_core::groups::UNLIMITED;
 use anabranch_proto::convert::required;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 pub use backoff::Cause;
 use backoff::{Backoff, Verdict};
+
+const HANGS: &str = "the target has not answered yet";
 
 /// Post that was not accepted.
 pub struct Failure {
@@ -57,7 +60,7 @@ pub enum Notice<'a> {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The target wants no more events.
-    #[error("the target answers 410 Gone; the events stay in the group")]
+    #[error("the target answers 410 Gone for all streams; the events stay in the group")]
     Gone,
     /// The store refuses, and waiting cannot mend that.
     #[error(transparent)]
@@ -87,7 +90,7 @@ struct Problem {
 
 struct State {
     backoff: Backoff,
-    /// Last failure of each event that the backoff remembers.
+    /// Last failure of each event that the backoff knows, or else its open post.
     problems: BTreeMap<Dot, Problem>,
     /// Reason of the last post that has failed.
     last_reason: String,
@@ -108,6 +111,7 @@ pub struct Webhook<T> {
     began: Instant,
     state: Mutex<State>,
     gone: Notify,
+    hangs_after: watch::Sender<Duration>,
 }
 
 impl<T: Target> Webhook<T> {
@@ -129,8 +133,11 @@ impl<T: Target> Webhook<T> {
             category: settings.category,
             ..ReportRequest::default()
         };
+        let attempts = if settings.attempts == 0 { UNLIMITED } else { settings.attempts };
+        let backoff = Backoff::new(attempts, at_once);
+        let hangs_after = watch::Sender::new(backoff.hangs_after());
         let state = Mutex::new(State {
-            backoff: Backoff::new(settings.attempts, at_once),
+            backoff,
             problems: BTreeMap::new(),
             last_reason: String::new(),
             store_problem: None,
@@ -139,7 +146,7 @@ impl<T: Target> Webhook<T> {
         });
         let (began, gone) = (Instant::now(), Notify::new());
         let group = group.with_identities();
-        Ok(Self { client, group, named, target, at_once, began, state, gone })
+        Ok(Self { client, group, named, target, at_once, began, state, gone, hangs_after })
     }
 
     /// Returns the present state.
@@ -178,7 +185,7 @@ impl<T: Target> Webhook<T> {
         let reporter = self.client.reporter();
         let ended = tokio::select! {
             biased;
-            ended = consume.at_once(self.at_once).until(end) => ended.map_err(Error::from),
+            ended = consume.at_once(self.at_once).overdue_after(self.hangs_after.subscribe()).until(end) => ended.map_err(Error::from),
             never = watching => never,
             never = reporter.keep_reporting(|| self.report()) => match never {},
         };
@@ -192,10 +199,15 @@ impl<T: Target> Webhook<T> {
     }
 
     async fn handle(&self, delivery: &Delivery, tell: &impl Fn(Notice<'_>)) -> Outcome {
-        let Delivery { event, attempt, timeout, .. } = delivery;
+        let Delivery { event, attempt, attempts, timeout, .. } = delivery;
         let admitted = match &mut *self.state.lock() {
             State { is_gone: true, .. } => Err(Duration::ZERO),
-            state => state.backoff.admit(self.began.elapsed(), &event.dot, *attempt),
+            State { backoff, problems, .. } => {
+                backoff.attempts = if *attempts == 0 { backoff.attempts } else { *attempts };
+                let open = || Problem { report: event.problem(HANGS), is_recorded: false };
+                let admitted = backoff.admit(self.began.elapsed(), &event.dot, *attempt);
+                admitted.inspect(|_| _ = problems.entry(event.dot.clone()).or_insert_with(open))
+            }
         };
         let post = match admitted {
             Ok(post) => post,
@@ -206,8 +218,10 @@ impl<T: Target> Webhook<T> {
         let State { backoff, problems, last_reason, health, is_gone, .. } = &mut *self.state.lock();
         let was_outage = backoff.is_outage();
         let answer = failure.as_ref().map_or(Ok(()), |failure| Err(failure.cause));
+        let is_new = !backoff.has_failed(&event.dot);
         let verdict = backoff.judge(self.began.elapsed(), post, answer);
-        let Some(Failure { cause, reason }) = failure else {
+        self.hangs_after.send_replace(backoff.hangs_after());
+        let Some(Failure { reason, .. }) = failure else {
             health.accepted += 1;
             problems.remove(&event.dot);
             if was_outage && !backoff.is_outage() {
@@ -219,8 +233,8 @@ impl<T: Target> Webhook<T> {
         last_reason.clone_from(&reason);
         let is_recorded = matches!(verdict, Verdict::Retry(None) | Verdict::Park);
         let problem = Problem { report: event.problem(&reason), is_recorded };
-        let is_new = problems.insert(event.dot.clone(), problem).is_none();
-        if cause == Cause::Gone {
+        problems.insert(event.dot.clone(), problem);
+        if backoff.is_gone(self.began.elapsed()) {
             *is_gone = true;
             self.gone.notify_one();
             return Outcome::Postpone(Duration::ZERO);
@@ -262,9 +276,14 @@ impl<T: Target> Webhook<T> {
         let now = self.began.elapsed();
         let State { backoff, problems, last_reason, store_problem, .. } = &mut *self.state.lock();
         backoff.tidy(now);
-        problems.retain(|event, _| backoff.has_failed(event));
+        problems.retain(|event, _| backoff.knows(event));
         let mut failing = backoff.failing(now).filter_map(|event| problems.get(event));
         let first = failing.find(|one| !one.is_recorded).map(|one| one.report.clone());
+        let hanging = backoff.hanging(now).and_then(|event| problems.get(event));
+        let first =
+            first
+                .or(hanging
+                    .map(|one| WorkerProblem { reason: HANGS.to_owned(), ..one.report.clone() }));
         let problem = match (store_problem.clone(), first) {
             (Some(reason), _) => Some(WorkerProblem { reason, ..WorkerProblem::default() }),
             (None, Some(first)) if backoff.is_outage() => {

@@ -26,6 +26,13 @@ const PROBE_PATIENCE: Duration = Duration::from_secs(2);
 /// Time after which an event that has not come back counts as handled elsewhere.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
 
+/// Least time after which a post counts as hanging, and no longer takes one of the places. It also takes
+/// [`SLOWNESS`] times as long as accepted posts do.
+const HANGS_AFTER: Duration = Duration::from_secs(1);
+const SLOWNESS: u32 = 4;
+/// Time for which a target has answered only 410, also for several new events, before it counts as gone.
+const GONE_AFTER: Duration = Duration::from_secs(30);
+
 /// Kind of a failed post.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
@@ -36,7 +43,7 @@ pub enum Cause {
         /// Shortest pause; zero if the target has named none.
         retry_after: Duration,
     },
-    /// The target wants no more events.
+    /// The target wants no more events of this stream, or none at all.
     Gone,
     /// Either the event or the target is at fault.
     Unclear,
@@ -56,10 +63,11 @@ pub enum Verdict {
 }
 
 /// Permission to post an event. Pass it to [`Backoff::judge`].
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Post {
     event: Dot,
     attempt: u32,
+    began: Duration,
     /// Number among all posts, from 1.
     nth: u64,
     is_repeat: bool,
@@ -86,10 +94,15 @@ struct Outage {
 /// Memory of one webhook process.
 pub struct Backoff {
     /// Number of attempts that the group allows.
-    attempts: u32,
-    /// Most failed events that are posted at a time. The other posts are for new events, even if the failed ones hang.
+    pub attempts: u32,
+    /// Most failed events that are posted at a time, without those that hang.
     repeats_max: usize,
-    repeats: usize,
+    /// Posts that wait for their answer, by number.
+    open: BTreeMap<u64, Post>,
+    /// Moving average of the time that an accepted post takes.
+    usual: Duration,
+    /// Number of new events that have got 410 since any other answer, and the time of the first.
+    refused: Option<(u32, Duration)>,
     failing: BTreeMap<Dot, Failing>,
     in_a_row: u32,
     outage: Option<Outage>,
@@ -104,7 +117,9 @@ impl Backoff {
         Self {
             attempts,
             repeats_max: (at_once / 2).max(1),
-            repeats: 0,
+            open: BTreeMap::new(),
+            usual: Duration::ZERO,
+            refused: None,
             failing: BTreeMap::new(),
             in_a_row: 0,
             outage: None,
@@ -118,6 +133,23 @@ impl Backoff {
         self.outage.is_some()
     }
 
+    /// Returns true if the target wants no events at all.
+    pub fn is_gone(&self, now: Duration) -> bool {
+        self.refused
+            .is_some_and(|(events, since)| events >= FAILURES_MAX && now >= since + GONE_AFTER)
+    }
+
+    /// Returns the time after which a post counts as hanging.
+    pub fn hangs_after(&self) -> Duration {
+        (SLOWNESS * self.usual).max(HANGS_AFTER)
+    }
+
+    /// Returns the event of the oldest post, if that hangs.
+    pub fn hanging(&self, now: Duration) -> Option<&Dot> {
+        let (_, oldest) = self.open.first_key_value()?;
+        (now >= oldest.began + self.hangs_after()).then_some(&oldest.event)
+    }
+
     /// Returns the events that have failed, and that this process has had a moment ago.
     pub fn failing(&self, now: Duration) -> impl Iterator<Item = &Dot> {
         let recent = self.failing.iter().filter(move |(_, one)| now < one.seen + 2 * PAUSE_MAX);
@@ -129,9 +161,16 @@ impl Backoff {
         self.failing.contains_key(event)
     }
 
+    /// Returns true if the event is being posted, or has failed.
+    pub fn knows(&self, event: &Dot) -> bool {
+        self.has_failed(event) || self.open.values().any(|post| post.event == *event)
+    }
+
     /// Forgets the events that an operator or another process has settled.
     pub fn tidy(&mut self, now: Duration) {
         self.failing.retain(|_, one| now < one.seen + FORGOTTEN_AFTER);
+        // The consumer drops a post whose time is up, so it gets no answer.
+        self.open.retain(|_, post| now < post.began + FORGOTTEN_AFTER);
     }
 
     /// Lets an event be posted.
@@ -146,22 +185,28 @@ impl Backoff {
         let is_repeat = known.is_some() || attempt > 1;
         if is_repeat || planted::is(Bug::WebhookHoldsNewEvents) {
             let (failures, not_before) = known.unwrap_or((attempt - 1, now));
+            let is_young = |post: &&Post| post.is_repeat && now < post.began + self.hangs_after();
             if now < not_before {
                 return Err((not_before - now).min(PAUSE_MAX));
-            } else if self.repeats >= self.repeats_max {
+            } else if self.open.values().filter(is_young).count() >= self.repeats_max {
                 return Err(PAUSE_FIRST);
             }
             self.outage.as_mut().map_or(Ok(()), |outage| outage.probe(now, failures))?;
         }
-        self.repeats += usize::from(is_repeat);
         self.posts += 1;
-        Ok(Post { event: event.clone(), attempt, nth: self.posts, is_repeat })
+        let post = Post { event: event.clone(), attempt, began: now, nth: self.posts, is_repeat };
+        self.open.insert(post.nth, post.clone());
+        Ok(post)
     }
 
     /// Takes the answer to a post.
     pub fn judge(&mut self, now: Duration, post: Post, answer: Result<(), Cause>) -> Verdict {
-        self.repeats -= usize::from(post.is_repeat);
+        self.open.remove(&post.nth);
+        let (events, since) = self.refused.unwrap_or((0, now));
+        self.refused =
+            (answer == Err(Cause::Gone)).then_some((events + u32::from(!post.is_repeat), since));
         let Err(cause) = answer else {
+            self.usual = (7 * self.usual + (now - post.began)) / 8;
             self.failing.remove(&post.event);
             self.accepted = self.accepted.max(post.nth);
             self.in_a_row = 0;
@@ -185,19 +230,19 @@ impl Backoff {
                 return Verdict::Retry(None);
             }
             Cause::Busy { retry_after } => pause.max(retry_after.min(RETRY_AFTER_MAX)),
-            Cause::Unclear if may_count && !is_last => return Verdict::Retry(None),
+            Cause::Unclear | Cause::Gone if may_count && !is_last => return Verdict::Retry(None),
             // It is parked only if it fails again, after the target has accepted a later post.
-            Cause::Unclear if may_count => {
+            Cause::Unclear | Cause::Gone if may_count => {
                 if *failing.spared_at.get_or_insert(self.posts) < self.accepted {
                     return Verdict::Park;
                 }
                 pause
             }
-            Cause::Unclear => {
+            Cause::Unclear | Cause::Gone => {
                 failing.spared_at = None;
                 pause
             }
-            Cause::Unreachable | Cause::Gone => pause,
+            Cause::Unreachable => pause,
         };
         failing.not_before = now + pause;
         // One failure is recorded, so that the group shows the event. A busy target never parks it.

@@ -38,7 +38,7 @@ pub struct Args {
     /// Header of each post, as `Name: value`, or `@FILE` for a file with one on each line. Can be repeated
     #[arg(long, value_name = "HEADER")]
     header: Vec<String>,
-    /// Number of events, of different streams, that are posted at the same time
+    /// Number of events, of different streams, that are posted at the same time. Posts that hang do not count
     #[arg(long, value_name = "N", default_value_t = 16)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=HELD_MAX as i64))]
     concurrency: u16,

@@ -27,6 +27,8 @@ struct Site {
     team: Option<String>,
     /// Revisions that were accepted, by stream.
     accepted: BTreeMap<String, Vec<u64>>,
+    /// Connections of the events of the type `Hangs`, which get no answer.
+    hanging: Vec<TcpStream>,
 }
 
 #[derive(Clone)]
@@ -59,6 +61,10 @@ impl Target {
         let site = &mut *self.site.lock().unwrap();
         site.posts += 1;
         site.ids.push(header("webhook-id: ").unwrap().to_owned());
+        if event["type"] == "Hangs" {
+            site.hanging.push(stream);
+            return None;
+        }
         let own = event["type"].as_str().unwrap().replace("Bad", "500").parse().ok();
         let status = own.filter(|_| site.status == 200).unwrap_or(site.status);
         site.team = header("x-team: ").map(str::to_owned);
@@ -334,15 +340,40 @@ async fn a_timer_that_fires_again_in_a_successor_keeps_its_webhook_id() {
 }
 
 #[tokio::test]
-async fn a_target_that_is_gone_or_not_a_url_ends_the_webhook() {
+async fn a_target_that_is_gone_for_all_streams_or_not_a_url_ends_the_webhook() {
     let (_dir, node) = Node::alone();
     let group = group(&node, 1).await;
-    node.done("append order-1 Placed");
+    (0..5).for_each(|nth| _ = node.done(&format!("append order-{nth} Placed")));
     for (url, words) in [(&*Target::start(410).url, "410 Gone"), ("localhost:80", "http://")] {
         let ended = webhook(&node, url).wait_with_output().await.unwrap();
         assert!(!ended.status.success() && text(&ended.stderr).contains(words), "{ended:?}");
     }
-    assert_eq!(only(&group.member()).await.attempt, 1);
+    assert_eq!(group.describe(None).await.unwrap().lag_events, 5);
+}
+
+#[tokio::test]
+async fn streams_that_are_gone_or_hang_are_named_and_hold_up_no_other() {
+    let (_dir, node) = Node::alone();
+    node.done("groups create hook --category order --ack-timeout 600");
+    let (root, group) = (node.root(), node.user("hook", &["consume order"]).await.group("hook"));
+    for nth in 0..48 {
+        root.append(format!("order-h{nth}"), event("Hangs")).await.unwrap();
+    }
+    let target = Target::start(200);
+    let _webhook = webhook(&node, &target.url);
+    root.append("order-good", event("Placed")).await.unwrap();
+    lag_falls_to(&group, 48).await;
+    eventually("a post is named", || {
+        node.done("workers").contains("order-h0  Hangs: the target has not answered")
+    });
+    node.done("groups park hook order-h0");
+    root.append("order-gone", ["410", "Placed"].map(event)).await.unwrap();
+    eventually("the event is named", || {
+        node.done("groups describe hook").contains("order-gone  410  failed")
+    });
+    node.done("groups park hook order-gone");
+    lag_falls_to(&group, 47).await;
+    assert_eq!(target.site.lock().unwrap().accepted["order-gone"], [1]);
 }
 
 #[tokio::test]

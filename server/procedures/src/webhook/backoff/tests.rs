@@ -124,8 +124,27 @@ fn an_event_is_parked_only_after_the_target_has_accepted_a_later_post() {
 }
 
 #[test]
-fn failed_events_that_hang_leave_half_of_the_posts_to_new_ones() {
+fn failed_events_get_half_of_the_posts_until_they_hang() {
     let mut backoff = Backoff::new(10, 4);
-    let mut admits = |seq, attempt| backoff.admit(Duration::ZERO, &dot(seq), attempt).is_ok();
-    assert_eq!([admits(1, 2), admits(2, 2), admits(3, 2), admits(4, 1)], [true, true, false, true]);
+    let mut admits = |now, seq, attempt| backoff.admit(now, &dot(seq), attempt).is_ok();
+    let at_once =
+        [(1, 2), (2, 2), (3, 2), (4, 1)].map(|(seq, attempt)| admits(Duration::ZERO, seq, attempt));
+    assert_eq!(at_once, [true, true, false, true]);
+    assert!(admits(HANGS_AFTER, 3, 2));
+    assert_eq!(backoff.hanging(HANGS_AFTER), Some(&dot(1)));
+}
+
+#[test]
+fn a_target_is_gone_only_if_it_refuses_several_streams_and_accepts_none() {
+    for (streams, has_other, is_gone) in [(1, false, false), (9, true, false), (9, false, true)] {
+        let target = |seq| if seq < streams { Err(Cause::Gone) } else { Ok(()) };
+        let mut group = Group::new(u32::MAX, 0..streams);
+        group.run(5, target);
+        if has_other {
+            group.append(99);
+        }
+        group.run(600, target);
+        assert_eq!(group.backoff.is_gone(group.now), is_gone, "{streams}");
+        assert_eq!((group.waiting.len() as u64, group.parked), (streams, Vec::new()));
+    }
 }
