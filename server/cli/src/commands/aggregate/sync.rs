@@ -15,7 +15,7 @@ use crate::commands::Exit;
 use crate::commands::connect::Connect;
 use crate::commands::print::clean;
 use crate::commands::stop::Stop;
-use database::{Database, may_pass};
+use database::{Connection, Database, DatabaseError, may_pass};
 use table::{Failure, Name, Table};
 
 /// Pause before the next connection to the database.
@@ -81,18 +81,30 @@ async fn keep_up(
     projection: &AggregateProjection,
     database: &Database,
     name: &Name,
-    first: tokio_postgres::Client,
+    first: Connection,
 ) -> Result<Exit> {
     let mut connected = Ok(first);
+    let mut slow = None;
     loop {
         let ended = match connected {
-            Ok(connection) => Table::new(connection, name.clone()).fill(projection).await,
+            Ok(mut connection) => {
+                // A host that lets the command log in again was not silent. The statement needs more time.
+                let host = connection.host;
+                let doubled = slow.take().filter(|(at, _)| *at == host).map(|(_, limit)| 2 * limit);
+                connection.limit = doubled.unwrap_or(connection.limit);
+                let ended = Table::new(connection, name.clone(), projection.clone()).fill().await;
+                if let Err(Failure::Database(DatabaseError::Silent(limit))) = ended {
+                    slow = Some((host, limit));
+                }
+                ended
+            }
             Err(error) => Err(Failure::Database(error)),
         };
         match ended {
             Ok(()) => return Ok(Exit::Done),
             Err(Failure::Database(error)) if may_pass(&error) => {
                 eprintln!("{}; trying again", clean(&format!("{:#}", database::explain(error))));
+                projection.show_problem("the database is busy or away; retrying");
             }
             Err(Failure::Database(error)) => return Err(database::explain(error)),
             Err(replaced @ Failure::Replaced) => eprintln!("{replaced}; filling it again"),
@@ -114,8 +126,11 @@ async fn keep_up(
             Err(Failure::Projection(ProjectionError::Read(error))) => return Err(why(error)),
             Err(other) => return Err(anyhow!(other)),
         }
-        sleep(RECONNECT_AFTER).await;
-        connected = database.connect().await;
+        let connecting = async {
+            sleep(RECONNECT_AFTER).await;
+            database.connect().await
+        };
+        connected = projection.report_during(connecting).await;
         if connected.is_ok() {
             eprintln!("connected to PostgreSQL again");
         }
