@@ -20,6 +20,7 @@ use crate::checks::shards::Lived;
 use crate::checks::stubs::Tills;
 use crate::checks::timers::Alarms;
 use crate::checks::webhooks::Hooks;
+use crate::checks::workers::Workers;
 
 /// Reports of a run. Those of a workload that did not run are empty.
 #[derive(Debug, Default)]
@@ -58,6 +59,8 @@ pub struct Reports {
     pub followed: Followed,
     /// Experiences around the webhooks.
     pub hooks: Hooks,
+    /// Experiences around the groups that have no options, and are changed.
+    pub workers: Workers,
     /// Experiences of the bare stubs.
     pub tills: Tills,
     /// Experiences of the clients that set no option.

@@ -62,12 +62,14 @@ pub enum Feature {
     Stubs,
     /// Clients that set no option retry in other regions, repeat an outbox, race for seats, and read.
     Defaults,
+    /// Handlers of groups without options are down for a while. The groups are paused, and get a further type.
+    Workers,
 }
 
 use Feature::*;
 
 /// Each feature with its name, and the chance that a seed draws it.
-const ALL: [(Feature, &str, f64); 25] = [
+const ALL: [(Feature, &str, f64); 26] = [
     (Access, "access", 0.4),
     (Encryption, "encryption", 0.25),
     (Deletion, "deletion", 0.35),
@@ -93,6 +95,7 @@ const ALL: [(Feature, &str, f64); 25] = [
     (Webhooks, "webhooks", 0.25),
     (Stubs, "stubs", 0.25),
     (Defaults, "defaults", 0.5),
+    (Workers, "workers", 0.35),
 ];
 
 /// Features that switch another one on.

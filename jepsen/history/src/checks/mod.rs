@@ -47,6 +47,7 @@ pub mod timers;
 pub mod transactions;
 pub mod walks;
 pub mod webhooks;
+pub mod workers;
 
 use crate::case::Case;
 use crate::evidence::Evidence;
@@ -118,6 +119,7 @@ pub fn with_reports(evidence: &Evidence, reports: &Reports) -> Vec<Verdict> {
         stubs::check(&evidence.expectations, reports.log(), &reports.tills),
         defaults::check(&evidence.expectations, reports.log(), &reports.payments),
         webhooks::check(&reports.hooks),
+        workers::check(&reports.workers),
         backups::check(&reports.backups),
     ];
     let general = ALL.iter().map(|check| check(&case));

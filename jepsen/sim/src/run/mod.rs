@@ -20,6 +20,7 @@ mod verdicts;
 mod waiting;
 mod wear;
 mod webhooks;
+mod workers;
 mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};

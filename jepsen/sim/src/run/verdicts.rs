@@ -76,7 +76,13 @@ impl Run {
         let all = (met, told, sessions, backups, lived, decisions, custody, sightings);
         let all = format!(
             "{all:?} {:?}",
-            (&reports.alarms, &reports.followed, &reports.hooks, &reports.payments)
+            (
+                &reports.alarms,
+                &reports.followed,
+                &reports.hooks,
+                &reports.payments,
+                &reports.workers
+            )
         );
         let hash = blake3::hash(all.as_bytes()).to_hex();
         self.cluster.journal().note(format!("reports of the workloads: {hash:.16}"));

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::hosts::{Shared, Stage};
 use super::{
     backups, conditions, defaults, feeds, guarded, kafka, kurrentdb, purging, residency, sharded,
-    stubs, timers, webhooks,
+    stubs, timers, webhooks, workers,
 };
 use crate::cluster::Cluster;
 use crate::feature::{Feature, Features};
@@ -70,7 +70,7 @@ impl Workload {
     }
 }
 
-static ALL: [Workload; 18] = [
+static ALL: [Workload; 19] = [
     Workload {
         clients: Some(guarded::clients),
         has_rested: |reports, _| reports.met.busy.is_empty(),
@@ -149,6 +149,11 @@ static ALL: [Workload; 18] = [
         clients: Some(defaults::clients),
         has_rested: |reports, _| reports.payments.busy.is_empty(),
         ..Workload::of(Feature::Defaults, &[PAID, BILLED, SEATS, CLAIMS])
+    },
+    Workload {
+        clients: Some(workers::clients),
+        has_rested: |reports, _| reports.workers.busy.is_empty(),
+        ..Workload::of(Feature::Workers, &[checks::workers::TASKS])
     },
     Workload { clients: Some(backups::clients), ..Workload::of(Feature::Backups, &[]) },
     Workload {
