@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -79,6 +80,7 @@ type consumer struct {
 	upcast  bool
 	member  uint64
 	fetches uint64
+	hasGap  bool
 
 	// ending ends when the consumer takes no more events, and fetching once it also holds none.
 	ending, fetching  context.Context
@@ -103,6 +105,10 @@ func (m *consumer) supply(lasting context.Context) error {
 		if err != nil {
 			return err
 		}
+		if answer.GetGap() != "" && !m.hasGap {
+			slog.Warn("anabranch: retention has deleted events before they were handled", "group", m.group, "stream", answer.GetGap())
+		}
+		m.hasGap = answer.GetGap() != ""
 		timeout := cmp.Or(time.Duration(answer.GetTimeoutMs())*time.Millisecond, forever)
 		for _, delivery := range answer.GetDeliveries() {
 			if m.hold(delivery.Receipt) {
@@ -142,9 +148,15 @@ func (m *consumer) settle(ctx context.Context) {
 			request.Settlements = append(request.Settlements, <-m.results)
 		}
 		// This has no effect on an event whose attempt has ended, by a time-out or by an append with Done.
-		if err := m.repeat(ctx, m.ending, pb.Groups_Settle_FullMethodName, request, &pb.SettleResponse{}, func() {}); err != nil {
+		answer := &pb.SettleResponse{}
+		if err := m.repeat(ctx, m.ending, pb.Groups_Settle_FullMethodName, request, answer, func() {}); err != nil {
 			m.settleErr = cmp.Or(m.settleErr, err)
 			m.end()
+		}
+		for _, refused := range answer.Refused {
+			if refused.Why == pb.Refusal_Group_NOT_OWNER {
+				slog.Warn("anabranch: a handler has ended too late, so its event comes again", "group", m.group)
+			}
 		}
 		m.free(request.Settlements)
 	}

@@ -38,6 +38,8 @@ type Batch struct {
 	CutOffFrom []string
 	// Problem says why no node or no leader answers. It needs [FollowOptions.WithHealth].
 	Problem error
+	// Gap is a stream in which retention has deleted events before this subscription got them.
+	Gap string
 }
 
 // Follow yields the existing events of a selection, and then the new ones. It reconnects without a time limit, and
@@ -67,6 +69,7 @@ func (c *Client) follow(ctx context.Context, selection Selection, o FollowOption
 		batch := Batch{
 			Cursor: bytes.Clone(request.GetCursor()), CaughtUp: frame.GetCaughtUp() != nil, Region: a.region.name,
 			BlockedBy: frame.GetHeartbeat().GetBlockedBy(), CutOffFrom: slices.Clone(health.cutOffFrom), Problem: health.problem,
+			Gap: frame.GetGap(),
 		}
 		for _, wire := range frame.GetBatch().GetEvents() {
 			batch.Events = append(batch.Events, eventOf(wire))

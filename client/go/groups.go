@@ -25,7 +25,7 @@ type GroupOptions struct {
 	FromEnd bool
 	// Timeout is the time that a consumer has for an event. The default is 30 s.
 	Timeout time.Duration
-	// Attempts is the number of failures after which an event is parked. The default is 10.
+	// Attempts is the number of failures after which an event is parked. By default, there is no limit.
 	Attempts uint32
 	// Home is the region that hands out the events. The default is the category's home, or else the region that is asked.
 	Home string

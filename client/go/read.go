@@ -3,6 +3,7 @@ package anabranch
 import (
 	"context"
 	"iter"
+	"log/slog"
 
 	pb "anabranch.example/anabranch/anabranchv1"
 )
@@ -137,7 +138,13 @@ func (c *Client) beginRead(selection Selection, o ReadOptions) (*attempts, *pb.R
 
 func readFeed(a *attempts, request *pb.ReadRequest, handle func(*pb.ReadResponse) bool) *feed[*pb.ReadResponse] {
 	return &feed[*pb.ReadResponse]{
-		attempts: a, method: pb.Events_Read_FullMethodName, request: request, handle: handle,
+		attempts: a, method: pb.Events_Read_FullMethodName, request: request,
+		handle: func(frame *pb.ReadResponse) bool {
+			if frame.GetGap() != "" {
+				slog.Warn("anabranch: retention has deleted events before they were read", "stream", frame.GetGap())
+			}
+			return handle(frame)
+		},
 		newAnswer: func() *pb.ReadResponse { return &pb.ReadResponse{} },
 	}
 }

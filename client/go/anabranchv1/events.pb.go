@@ -2061,7 +2061,8 @@ type ReadRequest struct {
 	// True: a backward read begins with an empty batch, whose cursor covers all events that existed then. It is for
 	// `AppendCondition.after`. The read must begin at the end, in regional order. Forward reads ignore it.
 	WithCursor bool `protobuf:"varint,24,opt,name=with_cursor,json=withCursor,proto3" json:"with_cursor,omitempty"`
-	// True: return every copy of an event that a retry has written in several regions, as the log has them.
+	// True: return every copy of an event that a retry has written in several regions, as the log has them. A
+	// subscription of all streams then also gets savepoints and audit records, which it otherwise has to name in its filter.
 	WithCopies bool `protobuf:"varint,25,opt,name=with_copies,json=withCopies,proto3" json:"with_copies,omitempty"`
 	// True: each event of a category whose conflict policy picks winners has `concurrency`, with its outcome so far. KEPT then means
 	// that it has no rival. `with_conflicts` takes precedence.
@@ -2069,8 +2070,11 @@ type ReadRequest struct {
 	// True, with `follow`: hold each such event until its outcome is final, and leave the losers out. Meanwhile, heartbeats have no
 	// cursor, and `blocked_by` says what the event waits for.
 	WithoutLosers bool `protobuf:"varint,27,opt,name=without_losers,json=withoutLosers,proto3" json:"without_losers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// True, with `follow`, for a category or all streams: also deliver an event of the type `$truncated` for each deletion that
+	// leaves no marker (docs/develop/read-models.md).
+	WithTruncations bool `protobuf:"varint,28,opt,name=with_truncations,json=withTruncations,proto3" json:"with_truncations,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ReadRequest) Reset() {
@@ -2322,6 +2326,13 @@ func (x *ReadRequest) GetWithOutcomes() bool {
 func (x *ReadRequest) GetWithoutLosers() bool {
 	if x != nil {
 		return x.WithoutLosers
+	}
+	return false
+}
+
+func (x *ReadRequest) GetWithTruncations() bool {
+	if x != nil {
+		return x.WithTruncations
 	}
 	return false
 }
@@ -2714,7 +2725,9 @@ type ReadResponse struct {
 	Cursor []byte `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// Covers everything delivered so far. It also covers the earlier events of the streams that the
 	// revisions count.
-	SessionToken  []byte `protobuf:"bytes,6,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	SessionToken []byte `protobuf:"bytes,6,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	// A stream in which retention has deleted selected events after the cursor, before the reader got them. Empty: none.
+	Gap           string `protobuf:"bytes,7,opt,name=gap,proto3" json:"gap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2804,6 +2817,13 @@ func (x *ReadResponse) GetSessionToken() []byte {
 		return x.SessionToken
 	}
 	return nil
+}
+
+func (x *ReadResponse) GetGap() string {
+	if x != nil {
+		return x.Gap
+	}
+	return ""
 }
 
 type isReadResponse_Frame interface {
@@ -4958,7 +4978,7 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\x06wanted\x18\x03 \x01(\x04R\x06wanted\x12\x12\n" +
 	"\x04held\x18\x04 \x01(\x04R\x04held\x12\x14\n" +
 	"\x05asked\x18\x05 \x03(\tR\x05askedB\b\n" +
-	"\x06reason\"\x9b\b\n" +
+	"\x06reason\"\xc6\b\n" +
 	"\vReadRequest\x12\x18\n" +
 	"\x06stream\x18\x01 \x01(\tH\x00R\x06stream\x12\x1c\n" +
 	"\bcategory\x18\x02 \x01(\tH\x00R\bcategory\x121\n" +
@@ -4990,7 +5010,8 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\vwith_copies\x18\x19 \x01(\bR\n" +
 	"withCopies\x12#\n" +
 	"\rwith_outcomes\x18\x1a \x01(\bR\fwithOutcomes\x12%\n" +
-	"\x0ewithout_losers\x18\x1b \x01(\bR\rwithoutLosers\x1a\x05\n" +
+	"\x0ewithout_losers\x18\x1b \x01(\bR\rwithoutLosers\x12)\n" +
+	"\x10with_truncations\x18\x1c \x01(\bR\x0fwithTruncations\x1a\x05\n" +
 	"\x03All\x1a\a\n" +
 	"\x05Start\x1a\x05\n" +
 	"\x03EndB\b\n" +
@@ -5028,7 +5049,7 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\x05place\x18\x03 \x01(\x04R\x05place\x12\x14\n" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\x122\n" +
 	"\bproducer\x18\x05 \x01(\v2\x16.anabranch.v1.ProducerR\bproducer\x12\x17\n" +
-	"\ais_copy\x18\x06 \x01(\bR\x06isCopy\"\x8d\x05\n" +
+	"\ais_copy\x18\x06 \x01(\bR\x06isCopy\"\x9f\x05\n" +
 	"\fReadResponse\x128\n" +
 	"\x05batch\x18\x01 \x01(\v2 .anabranch.v1.ReadResponse.BatchH\x00R\x05batch\x12B\n" +
 	"\tcaught_up\x18\x02 \x01(\v2#.anabranch.v1.ReadResponse.CaughtUpH\x00R\bcaughtUp\x12H\n" +
@@ -5036,7 +5057,8 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"fellBehind\x12D\n" +
 	"\theartbeat\x18\x04 \x01(\v2$.anabranch.v1.ReadResponse.HeartbeatH\x00R\theartbeat\x12\x16\n" +
 	"\x06cursor\x18\x05 \x01(\fR\x06cursor\x12#\n" +
-	"\rsession_token\x18\x06 \x01(\fR\fsessionToken\x1ap\n" +
+	"\rsession_token\x18\x06 \x01(\fR\fsessionToken\x12\x10\n" +
+	"\x03gap\x18\a \x01(\tR\x03gap\x1ap\n" +
 	"\x05Batch\x123\n" +
 	"\x06events\x18\x01 \x03(\v2\x1b.anabranch.v1.RecordedEventR\x06events\x122\n" +
 	"\x04runs\x18\x02 \x03(\v2\x1e.anabranch.v1.ReadResponse.RunR\x04runs\x1aq\n" +

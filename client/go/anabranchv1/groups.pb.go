@@ -21,6 +21,56 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Fate of the events that a wider filter selects, and that the group has passed without delivering them.
+type ChangeGroupRequest_Passed int32
+
+const (
+	ChangeGroupRequest_PASSED_UNSPECIFIED ChangeGroupRequest_Passed = 0 // refuse the update if there are any
+	ChangeGroupRequest_DELIVER            ChangeGroupRequest_Passed = 1 // they come after those later events of their streams that are acknowledged already
+	ChangeGroupRequest_SKIP               ChangeGroupRequest_Passed = 2
+)
+
+// Enum value maps for ChangeGroupRequest_Passed.
+var (
+	ChangeGroupRequest_Passed_name = map[int32]string{
+		0: "PASSED_UNSPECIFIED",
+		1: "DELIVER",
+		2: "SKIP",
+	}
+	ChangeGroupRequest_Passed_value = map[string]int32{
+		"PASSED_UNSPECIFIED": 0,
+		"DELIVER":            1,
+		"SKIP":               2,
+	}
+)
+
+func (x ChangeGroupRequest_Passed) Enum() *ChangeGroupRequest_Passed {
+	p := new(ChangeGroupRequest_Passed)
+	*p = x
+	return p
+}
+
+func (x ChangeGroupRequest_Passed) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ChangeGroupRequest_Passed) Descriptor() protoreflect.EnumDescriptor {
+	return file_anabranch_v1_groups_proto_enumTypes[0].Descriptor()
+}
+
+func (ChangeGroupRequest_Passed) Type() protoreflect.EnumType {
+	return &file_anabranch_v1_groups_proto_enumTypes[0]
+}
+
+func (x ChangeGroupRequest_Passed) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ChangeGroupRequest_Passed.Descriptor instead.
+func (ChangeGroupRequest_Passed) EnumDescriptor() ([]byte, []int) {
+	return file_anabranch_v1_groups_proto_rawDescGZIP(), []int{3, 0}
+}
+
 type Settlement_Outcome int32
 
 const (
@@ -57,11 +107,11 @@ func (x Settlement_Outcome) String() string {
 }
 
 func (Settlement_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_anabranch_v1_groups_proto_enumTypes[0].Descriptor()
+	return file_anabranch_v1_groups_proto_enumTypes[1].Descriptor()
 }
 
 func (Settlement_Outcome) Type() protoreflect.EnumType {
-	return &file_anabranch_v1_groups_proto_enumTypes[0]
+	return &file_anabranch_v1_groups_proto_enumTypes[1]
 }
 
 func (x Settlement_Outcome) Number() protoreflect.EnumNumber {
@@ -73,7 +123,8 @@ func (Settlement_Outcome) EnumDescriptor() ([]byte, []int) {
 	return file_anabranch_v1_groups_proto_rawDescGZIP(), []int{20, 0}
 }
 
-// Events that a group handles, and how. Streams that begin with `$` are always left out.
+// Events that a group handles, and how. Streams that begin with `$` are always left out. An event whose upcasters lead
+// to one of the filter's types is delivered too, in its newest form.
 type GroupSettings struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Category string                 `protobuf:"bytes,1,opt,name=category,proto3" json:"category,omitempty"` // empty: all streams
@@ -82,7 +133,7 @@ type GroupSettings struct {
 	// home delivers all events, to consumers in any region.
 	Regional      bool   `protobuf:"varint,3,opt,name=regional,proto3" json:"regional,omitempty"`
 	TimeoutMs     uint32 `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // time that a consumer has to acknowledge an event; 0: 30 s
-	Attempts      uint32 `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"`                    // failed attempts after which an event is parked; 0: 10
+	Attempts      uint32 `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"`                    // failed attempts after which an event is parked; 0: no limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -349,12 +400,16 @@ type ChangeGroupRequest struct {
 	//	*ChangeGroupRequest_Replay
 	//	*ChangeGroupRequest_Drop
 	//	*ChangeGroupRequest_Delete_
+	//	*ChangeGroupRequest_Update_
+	//	*ChangeGroupRequest_AcceptGap_
 	Change         isChangeGroupRequest_Change `protobuf_oneof:"change"`
 	SessionToken   []byte                      `protobuf:"bytes,8,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
 	Id             []byte                      `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`                                                     // 16 random bytes, or none. A change that is sent again with the same id is made once.
 	FirstSentMsAgo uint64                      `protobuf:"varint,10,opt,name=first_sent_ms_ago,json=firstSentMsAgo,proto3" json:"first_sent_ms_ago,omitempty"` // as in AppendRequest
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// True: reset or delete the group although its parked events are then never handled.
+	DropParked    bool `protobuf:"varint,13,opt,name=drop_parked,json=dropParked,proto3" json:"drop_parked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeGroupRequest) Reset() {
@@ -455,6 +510,24 @@ func (x *ChangeGroupRequest) GetDelete() *ChangeGroupRequest_Delete {
 	return nil
 }
 
+func (x *ChangeGroupRequest) GetUpdate() *ChangeGroupRequest_Update {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeGroupRequest_Update_); ok {
+			return x.Update
+		}
+	}
+	return nil
+}
+
+func (x *ChangeGroupRequest) GetAcceptGap() *ChangeGroupRequest_AcceptGap {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeGroupRequest_AcceptGap_); ok {
+			return x.AcceptGap
+		}
+	}
+	return nil
+}
+
 func (x *ChangeGroupRequest) GetSessionToken() []byte {
 	if x != nil {
 		return x.SessionToken
@@ -476,12 +549,19 @@ func (x *ChangeGroupRequest) GetFirstSentMsAgo() uint64 {
 	return 0
 }
 
+func (x *ChangeGroupRequest) GetDropParked() bool {
+	if x != nil {
+		return x.DropParked
+	}
+	return false
+}
+
 type isChangeGroupRequest_Change interface {
 	isChangeGroupRequest_Change()
 }
 
 type ChangeGroupRequest_Reset_ struct {
-	Reset_ *GroupStart `protobuf:"bytes,2,opt,name=reset,proto3,oneof"` // begin anew; all receipts and parked events end
+	Reset_ *GroupStart `protobuf:"bytes,2,opt,name=reset,proto3,oneof"` // begin anew; all receipts end
 }
 
 type ChangeGroupRequest_HandOver struct {
@@ -505,6 +585,14 @@ type ChangeGroupRequest_Delete_ struct {
 	Delete *ChangeGroupRequest_Delete `protobuf:"bytes,7,opt,name=delete,proto3,oneof"`
 }
 
+type ChangeGroupRequest_Update_ struct {
+	Update *ChangeGroupRequest_Update `protobuf:"bytes,11,opt,name=update,proto3,oneof"`
+}
+
+type ChangeGroupRequest_AcceptGap_ struct {
+	AcceptGap *ChangeGroupRequest_AcceptGap `protobuf:"bytes,12,opt,name=accept_gap,json=acceptGap,proto3,oneof"` // ends the report of `GroupSummary.gap`
+}
+
 func (*ChangeGroupRequest_Reset_) isChangeGroupRequest_Change() {}
 
 func (*ChangeGroupRequest_HandOver) isChangeGroupRequest_Change() {}
@@ -516,6 +604,10 @@ func (*ChangeGroupRequest_Replay) isChangeGroupRequest_Change() {}
 func (*ChangeGroupRequest_Drop) isChangeGroupRequest_Change() {}
 
 func (*ChangeGroupRequest_Delete_) isChangeGroupRequest_Change() {}
+
+func (*ChangeGroupRequest_Update_) isChangeGroupRequest_Change() {}
+
+func (*ChangeGroupRequest_AcceptGap_) isChangeGroupRequest_Change() {}
 
 type GroupChanged struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -679,6 +771,8 @@ type GroupSummary struct {
 	Settings      *GroupSettings         `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	Home          string                 `protobuf:"bytes,3,opt,name=home,proto3" json:"home,omitempty"`
 	Parked        uint64                 `protobuf:"varint,4,opt,name=parked,proto3" json:"parked,omitempty"`
+	Paused        bool                   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
+	Gap           string                 `protobuf:"bytes,6,opt,name=gap,proto3" json:"gap,omitempty"` // a stream in which retention has deleted events that the group had not handled; empty: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -739,6 +833,20 @@ func (x *GroupSummary) GetParked() uint64 {
 		return x.Parked
 	}
 	return 0
+}
+
+func (x *GroupSummary) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *GroupSummary) GetGap() string {
+	if x != nil {
+		return x.Gap
+	}
+	return ""
 }
 
 type DescribeGroupRequest struct {
@@ -1126,6 +1234,7 @@ type SavepointRequest struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`     // as that of a group
 	Cursor        []byte                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"` // of a read, or of Describe; empty: save nothing
 	SessionToken  []byte                 `protobuf:"bytes,3,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	SkipParked    bool                   `protobuf:"varint,4,opt,name=skip_parked,json=skipParked,proto3" json:"skip_parked,omitempty"` // true: save the place of a group although it lies after parked events
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1179,6 +1288,13 @@ func (x *SavepointRequest) GetSessionToken() []byte {
 		return x.SessionToken
 	}
 	return nil
+}
+
+func (x *SavepointRequest) GetSkipParked() bool {
+	if x != nil {
+		return x.SkipParked
+	}
+	return false
 }
 
 type SavepointResponse struct {
@@ -1336,7 +1452,7 @@ type FetchRequest struct {
 	AtOnce       bool     `protobuf:"varint,6,opt,name=at_once,json=atOnce,proto3" json:"at_once,omitempty"` // true: do not wait for events
 	SessionToken []byte   `protobuf:"bytes,7,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
 	Upcast       bool     `protobuf:"varint,8,opt,name=upcast,proto3" json:"upcast,omitempty"` // as in ReadRequest
-	// For operators: return just this failing event, even if it pauses or another consumer has it. Of the two, the
+	// For operators: return just this event, which has failed or which another consumer has. Of the two, the
 	// one that acknowledges first wins.
 	Seize  *Dot   `protobuf:"bytes,9,opt,name=seize,proto3" json:"seize,omitempty"`
 	Shard  uint32 `protobuf:"varint,10,opt,name=shard,proto3" json:"shard,omitempty"`   // only for Claim: the shard whose events are wanted
@@ -1346,9 +1462,10 @@ type FetchRequest struct {
 	Returned [][]byte `protobuf:"bytes,12,rep,name=returned,proto3" json:"returned,omitempty"`
 	// Events that the consumer gives back, and that should not come again at once. They use up no attempt, and their
 	// streams wait. A new leader forgets the delay. At most 500.
-	Postponed     []*FetchRequest_Postponed `protobuf:"bytes,13,rep,name=postponed,proto3" json:"postponed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Postponed      []*FetchRequest_Postponed `protobuf:"bytes,13,rep,name=postponed,proto3" json:"postponed,omitempty"`
+	WithIdentities bool                      `protobuf:"varint,14,opt,name=with_identities,json=withIdentities,proto3" json:"with_identities,omitempty"` // true: set `Delivery.identity`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FetchRequest) Reset() {
@@ -1472,11 +1589,20 @@ func (x *FetchRequest) GetPostponed() []*FetchRequest_Postponed {
 	return nil
 }
 
+func (x *FetchRequest) GetWithIdentities() bool {
+	if x != nil {
+		return x.WithIdentities
+	}
+	return false
+}
+
 type FetchResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Deliveries    []*Delivery            `protobuf:"bytes,1,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                 // of different streams, so they can be handled at the same time
 	TimeoutMs     uint32                 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // time that the consumer has for them
 	SessionToken  []byte                 `protobuf:"bytes,3,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	Attempts      uint32                 `protobuf:"varint,4,opt,name=attempts,proto3" json:"attempts,omitempty"` // failed attempts after which an event is parked; 2^32 - 1: no limit
+	Gap           string                 `protobuf:"bytes,5,opt,name=gap,proto3" json:"gap,omitempty"`            // as in GroupSummary
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1532,12 +1658,29 @@ func (x *FetchResponse) GetSessionToken() []byte {
 	return nil
 }
 
+func (x *FetchResponse) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *FetchResponse) GetGap() string {
+	if x != nil {
+		return x.Gap
+	}
+	return ""
+}
+
 type Delivery struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Event         *RecordedEvent         `protobuf:"bytes,1,opt,name=event,proto3" json:"event,omitempty"` // as the region that was asked holds it
-	Receipt       []byte                 `protobuf:"bytes,2,opt,name=receipt,proto3" json:"receipt,omitempty"`
-	Attempt       uint32                 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"` // from 1
-	Stored        *Delivery_Stored       `protobuf:"bytes,4,opt,name=stored,proto3" json:"stored,omitempty"`    // instead of `event`, if the consumer takes it
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Event   *RecordedEvent         `protobuf:"bytes,1,opt,name=event,proto3" json:"event,omitempty"` // as the region that was asked holds it
+	Receipt []byte                 `protobuf:"bytes,2,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	Attempt uint32                 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"` // from 1
+	Stored  *Delivery_Stored       `protobuf:"bytes,4,opt,name=stored,proto3" json:"stored,omitempty"`    // instead of `event`, if the consumer takes it
+	// 16 bytes that the event shares with its retry in another region, as `Source.identity`. Empty if it has neither an
+	// id nor a producer, and in an installation that was founded before release 0.6.0.
+	Identity      []byte `protobuf:"bytes,5,opt,name=identity,proto3" json:"identity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1596,6 +1739,13 @@ func (x *Delivery) GetAttempt() uint32 {
 func (x *Delivery) GetStored() *Delivery_Stored {
 	if x != nil {
 		return x.Stored
+	}
+	return nil
+}
+
+func (x *Delivery) GetIdentity() []byte {
+	if x != nil {
+		return x.Identity
 	}
 	return nil
 }
@@ -1861,6 +2011,195 @@ func (*ChangeGroupRequest_Delete) Descriptor() ([]byte, []int) {
 	return file_anabranch_v1_groups_proto_rawDescGZIP(), []int{3, 1}
 }
 
+type ChangeGroupRequest_AcceptGap struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeGroupRequest_AcceptGap) Reset() {
+	*x = ChangeGroupRequest_AcceptGap{}
+	mi := &file_anabranch_v1_groups_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeGroupRequest_AcceptGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeGroupRequest_AcceptGap) ProtoMessage() {}
+
+func (x *ChangeGroupRequest_AcceptGap) ProtoReflect() protoreflect.Message {
+	mi := &file_anabranch_v1_groups_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeGroupRequest_AcceptGap.ProtoReflect.Descriptor instead.
+func (*ChangeGroupRequest_AcceptGap) Descriptor() ([]byte, []int) {
+	return file_anabranch_v1_groups_proto_rawDescGZIP(), []int{3, 2}
+}
+
+// New settings. Those that are absent stay. The group keeps its progress, its parked events and its receipts.
+type ChangeGroupRequest_Update struct {
+	state          protoimpl.MessageState    `protogen:"open.v1"`
+	Category       *string                   `protobuf:"bytes,1,opt,name=category,proto3,oneof" json:"category,omitempty"`
+	Types          *ChangeGroupRequest_Names `protobuf:"bytes,2,opt,name=types,proto3" json:"types,omitempty"`
+	AddTypes       []string                  `protobuf:"bytes,3,rep,name=add_types,json=addTypes,proto3" json:"add_types,omitempty"`
+	StreamPrefixes *ChangeGroupRequest_Names `protobuf:"bytes,4,opt,name=stream_prefixes,json=streamPrefixes,proto3" json:"stream_prefixes,omitempty"`
+	TimeoutMs      *uint32                   `protobuf:"varint,5,opt,name=timeout_ms,json=timeoutMs,proto3,oneof" json:"timeout_ms,omitempty"`
+	Attempts       *uint32                   `protobuf:"varint,6,opt,name=attempts,proto3,oneof" json:"attempts,omitempty"` // 0: no limit
+	Paused         *bool                     `protobuf:"varint,7,opt,name=paused,proto3,oneof" json:"paused,omitempty"`     // true: deliver no further events
+	Passed         ChangeGroupRequest_Passed `protobuf:"varint,8,opt,name=passed,proto3,enum=anabranch.v1.ChangeGroupRequest_Passed" json:"passed,omitempty"`
+	CountLosers    bool                      `protobuf:"varint,9,opt,name=count_losers,json=countLosers,proto3" json:"count_losers,omitempty"` // as in CreateGroupRequest
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ChangeGroupRequest_Update) Reset() {
+	*x = ChangeGroupRequest_Update{}
+	mi := &file_anabranch_v1_groups_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeGroupRequest_Update) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeGroupRequest_Update) ProtoMessage() {}
+
+func (x *ChangeGroupRequest_Update) ProtoReflect() protoreflect.Message {
+	mi := &file_anabranch_v1_groups_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeGroupRequest_Update.ProtoReflect.Descriptor instead.
+func (*ChangeGroupRequest_Update) Descriptor() ([]byte, []int) {
+	return file_anabranch_v1_groups_proto_rawDescGZIP(), []int{3, 3}
+}
+
+func (x *ChangeGroupRequest_Update) GetCategory() string {
+	if x != nil && x.Category != nil {
+		return *x.Category
+	}
+	return ""
+}
+
+func (x *ChangeGroupRequest_Update) GetTypes() *ChangeGroupRequest_Names {
+	if x != nil {
+		return x.Types
+	}
+	return nil
+}
+
+func (x *ChangeGroupRequest_Update) GetAddTypes() []string {
+	if x != nil {
+		return x.AddTypes
+	}
+	return nil
+}
+
+func (x *ChangeGroupRequest_Update) GetStreamPrefixes() *ChangeGroupRequest_Names {
+	if x != nil {
+		return x.StreamPrefixes
+	}
+	return nil
+}
+
+func (x *ChangeGroupRequest_Update) GetTimeoutMs() uint32 {
+	if x != nil && x.TimeoutMs != nil {
+		return *x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *ChangeGroupRequest_Update) GetAttempts() uint32 {
+	if x != nil && x.Attempts != nil {
+		return *x.Attempts
+	}
+	return 0
+}
+
+func (x *ChangeGroupRequest_Update) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+func (x *ChangeGroupRequest_Update) GetPassed() ChangeGroupRequest_Passed {
+	if x != nil {
+		return x.Passed
+	}
+	return ChangeGroupRequest_PASSED_UNSPECIFIED
+}
+
+func (x *ChangeGroupRequest_Update) GetCountLosers() bool {
+	if x != nil {
+		return x.CountLosers
+	}
+	return false
+}
+
+type ChangeGroupRequest_Names struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"` // empty: all
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeGroupRequest_Names) Reset() {
+	*x = ChangeGroupRequest_Names{}
+	mi := &file_anabranch_v1_groups_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeGroupRequest_Names) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeGroupRequest_Names) ProtoMessage() {}
+
+func (x *ChangeGroupRequest_Names) ProtoReflect() protoreflect.Message {
+	mi := &file_anabranch_v1_groups_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeGroupRequest_Names.ProtoReflect.Descriptor instead.
+func (*ChangeGroupRequest_Names) Descriptor() ([]byte, []int) {
+	return file_anabranch_v1_groups_proto_rawDescGZIP(), []int{3, 4}
+}
+
+func (x *ChangeGroupRequest_Names) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 type KafkaGroup_Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Client        string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
@@ -1872,7 +2211,7 @@ type KafkaGroup_Member struct {
 
 func (x *KafkaGroup_Member) Reset() {
 	*x = KafkaGroup_Member{}
-	mi := &file_anabranch_v1_groups_proto_msgTypes[24]
+	mi := &file_anabranch_v1_groups_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1884,7 +2223,7 @@ func (x *KafkaGroup_Member) String() string {
 func (*KafkaGroup_Member) ProtoMessage() {}
 
 func (x *KafkaGroup_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_groups_proto_msgTypes[24]
+	mi := &file_anabranch_v1_groups_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +2273,7 @@ type KafkaGroup_Partition struct {
 
 func (x *KafkaGroup_Partition) Reset() {
 	*x = KafkaGroup_Partition{}
-	mi := &file_anabranch_v1_groups_proto_msgTypes[25]
+	mi := &file_anabranch_v1_groups_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2285,7 @@ func (x *KafkaGroup_Partition) String() string {
 func (*KafkaGroup_Partition) ProtoMessage() {}
 
 func (x *KafkaGroup_Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_groups_proto_msgTypes[25]
+	mi := &file_anabranch_v1_groups_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2007,7 +2346,7 @@ type FetchRequest_Postponed struct {
 
 func (x *FetchRequest_Postponed) Reset() {
 	*x = FetchRequest_Postponed{}
-	mi := &file_anabranch_v1_groups_proto_msgTypes[26]
+	mi := &file_anabranch_v1_groups_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2358,7 @@ func (x *FetchRequest_Postponed) String() string {
 func (*FetchRequest_Postponed) ProtoMessage() {}
 
 func (x *FetchRequest_Postponed) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_groups_proto_msgTypes[26]
+	mi := &file_anabranch_v1_groups_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2062,7 +2401,7 @@ type Delivery_Stored struct {
 
 func (x *Delivery_Stored) Reset() {
 	*x = Delivery_Stored{}
-	mi := &file_anabranch_v1_groups_proto_msgTypes[27]
+	mi := &file_anabranch_v1_groups_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2413,7 @@ func (x *Delivery_Stored) String() string {
 func (*Delivery_Stored) ProtoMessage() {}
 
 func (x *Delivery_Stored) ProtoReflect() protoreflect.Message {
-	mi := &file_anabranch_v1_groups_proto_msgTypes[27]
+	mi := &file_anabranch_v1_groups_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2481,7 @@ const file_anabranch_v1_groups_proto_rawDesc = "" +
 	"\x05start\x18\x03 \x01(\v2\x18.anabranch.v1.GroupStartR\x05start\x12\x12\n" +
 	"\x04home\x18\x04 \x01(\tR\x04home\x12#\n" +
 	"\rsession_token\x18\x05 \x01(\fR\fsessionToken\x12!\n" +
-	"\fcount_losers\x18\x06 \x01(\bR\vcountLosers\"\x88\x04\n" +
+	"\fcount_losers\x18\x06 \x01(\bR\vcountLosers\"\xf0\t\n" +
 	"\x12ChangeGroupRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x120\n" +
 	"\x05reset\x18\x02 \x01(\v2\x18.anabranch.v1.GroupStartH\x00R\x05reset\x12\x1d\n" +
@@ -2150,14 +2489,41 @@ const file_anabranch_v1_groups_proto_rawDesc = "" +
 	"\ttake_over\x18\x04 \x01(\tH\x00R\btakeOver\x12A\n" +
 	"\x06replay\x18\x05 \x01(\v2'.anabranch.v1.ChangeGroupRequest.ParkedH\x00R\x06replay\x12=\n" +
 	"\x04drop\x18\x06 \x01(\v2'.anabranch.v1.ChangeGroupRequest.ParkedH\x00R\x04drop\x12A\n" +
-	"\x06delete\x18\a \x01(\v2'.anabranch.v1.ChangeGroupRequest.DeleteH\x00R\x06delete\x12#\n" +
+	"\x06delete\x18\a \x01(\v2'.anabranch.v1.ChangeGroupRequest.DeleteH\x00R\x06delete\x12A\n" +
+	"\x06update\x18\v \x01(\v2'.anabranch.v1.ChangeGroupRequest.UpdateH\x00R\x06update\x12K\n" +
+	"\n" +
+	"accept_gap\x18\f \x01(\v2*.anabranch.v1.ChangeGroupRequest.AcceptGapH\x00R\tacceptGap\x12#\n" +
 	"\rsession_token\x18\b \x01(\fR\fsessionToken\x12\x0e\n" +
 	"\x02id\x18\t \x01(\fR\x02id\x12)\n" +
 	"\x11first_sent_ms_ago\x18\n" +
-	" \x01(\x04R\x0efirstSentMsAgo\x1a3\n" +
+	" \x01(\x04R\x0efirstSentMsAgo\x12\x1f\n" +
+	"\vdrop_parked\x18\r \x01(\bR\n" +
+	"dropParked\x1a3\n" +
 	"\x06Parked\x12)\n" +
 	"\x06events\x18\x01 \x03(\v2\x11.anabranch.v1.DotR\x06events\x1a\b\n" +
-	"\x06DeleteB\b\n" +
+	"\x06Delete\x1a\v\n" +
+	"\tAcceptGap\x1a\xcf\x03\n" +
+	"\x06Update\x12\x1f\n" +
+	"\bcategory\x18\x01 \x01(\tH\x00R\bcategory\x88\x01\x01\x12<\n" +
+	"\x05types\x18\x02 \x01(\v2&.anabranch.v1.ChangeGroupRequest.NamesR\x05types\x12\x1b\n" +
+	"\tadd_types\x18\x03 \x03(\tR\baddTypes\x12O\n" +
+	"\x0fstream_prefixes\x18\x04 \x01(\v2&.anabranch.v1.ChangeGroupRequest.NamesR\x0estreamPrefixes\x12\"\n" +
+	"\n" +
+	"timeout_ms\x18\x05 \x01(\rH\x01R\ttimeoutMs\x88\x01\x01\x12\x1f\n" +
+	"\battempts\x18\x06 \x01(\rH\x02R\battempts\x88\x01\x01\x12\x1b\n" +
+	"\x06paused\x18\a \x01(\bH\x03R\x06paused\x88\x01\x01\x12?\n" +
+	"\x06passed\x18\b \x01(\x0e2'.anabranch.v1.ChangeGroupRequest.PassedR\x06passed\x12!\n" +
+	"\fcount_losers\x18\t \x01(\bR\vcountLosersB\v\n" +
+	"\t_categoryB\r\n" +
+	"\v_timeout_msB\v\n" +
+	"\t_attemptsB\t\n" +
+	"\a_paused\x1a\x1d\n" +
+	"\x05Names\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"7\n" +
+	"\x06Passed\x12\x16\n" +
+	"\x12PASSED_UNSPECIFIED\x10\x00\x12\v\n" +
+	"\aDELIVER\x10\x01\x12\b\n" +
+	"\x04SKIP\x10\x02B\b\n" +
 	"\x06change\"O\n" +
 	"\fGroupChanged\x12\x1a\n" +
 	"\brepeated\x18\x01 \x01(\bR\brepeated\x12#\n" +
@@ -2167,12 +2533,14 @@ const file_anabranch_v1_groups_proto_rawDesc = "" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12#\n" +
 	"\rsession_token\x18\x03 \x01(\fR\fsessionToken\"H\n" +
 	"\x12ListGroupsResponse\x122\n" +
-	"\x06groups\x18\x01 \x03(\v2\x1a.anabranch.v1.GroupSummaryR\x06groups\"\x89\x01\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1a.anabranch.v1.GroupSummaryR\x06groups\"\xb3\x01\n" +
 	"\fGroupSummary\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x127\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1b.anabranch.v1.GroupSettingsR\bsettings\x12\x12\n" +
 	"\x04home\x18\x03 \x01(\tR\x04home\x12\x16\n" +
-	"\x06parked\x18\x04 \x01(\x04R\x06parked\"\xaa\x01\n" +
+	"\x06parked\x18\x04 \x01(\x04R\x06parked\x12\x16\n" +
+	"\x06paused\x18\x05 \x01(\bR\x06paused\x12\x10\n" +
+	"\x03gap\x18\x06 \x01(\tR\x03gap\"\xaa\x01\n" +
 	"\x14DescribeGroupRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x124\n" +
 	"\fparked_after\x18\x02 \x01(\v2\x11.anabranch.v1.DotR\vparkedAfter\x12!\n" +
@@ -2217,11 +2585,13 @@ const file_anabranch_v1_groups_proto_rawDesc = "" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x1c\n" +
 	"\tcommitted\x18\x03 \x01(\x04R\tcommitted\x12\x10\n" +
 	"\x03end\x18\x04 \x01(\x04R\x03end\x12\x10\n" +
-	"\x03lag\x18\x05 \x01(\x04R\x03lag\"c\n" +
+	"\x03lag\x18\x05 \x01(\x04R\x03lag\"\x84\x01\n" +
 	"\x10SavepointRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12#\n" +
-	"\rsession_token\x18\x03 \x01(\fR\fsessionToken\"P\n" +
+	"\rsession_token\x18\x03 \x01(\fR\fsessionToken\x12\x1f\n" +
+	"\vskip_parked\x18\x04 \x01(\bR\n" +
+	"skipParked\"P\n" +
 	"\x11SavepointResponse\x12\x16\n" +
 	"\x06cursor\x18\x01 \x01(\fR\x06cursor\x12#\n" +
 	"\rsession_token\x18\x02 \x01(\fR\fsessionToken\"\xc6\x01\n" +
@@ -2232,7 +2602,7 @@ const file_anabranch_v1_groups_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1a\n" +
 	"\battempts\x18\x05 \x01(\rR\battempts\x12\x17\n" +
 	"\aunix_ms\x18\x06 \x01(\x04R\x06unixMs\x12\x19\n" +
-	"\bdelay_ms\x18\a \x01(\rR\adelayMs\"\xd1\x03\n" +
+	"\bdelay_ms\x18\a \x01(\rR\adelayMs\"\xfa\x03\n" +
 	"\fFetchRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x06R\x06member\x12\x16\n" +
@@ -2247,22 +2617,26 @@ const file_anabranch_v1_groups_proto_rawDesc = "" +
 	" \x01(\rR\x05shard\x12\x16\n" +
 	"\x06stored\x18\v \x01(\bR\x06stored\x12\x1a\n" +
 	"\breturned\x18\f \x03(\fR\breturned\x12B\n" +
-	"\tpostponed\x18\r \x03(\v2$.anabranch.v1.FetchRequest.PostponedR\tpostponed\x1a@\n" +
+	"\tpostponed\x18\r \x03(\v2$.anabranch.v1.FetchRequest.PostponedR\tpostponed\x12'\n" +
+	"\x0fwith_identities\x18\x0e \x01(\bR\x0ewithIdentities\x1a@\n" +
 	"\tPostponed\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\fR\areceipt\x12\x19\n" +
-	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\x8b\x01\n" +
+	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\xb9\x01\n" +
 	"\rFetchResponse\x126\n" +
 	"\n" +
 	"deliveries\x18\x01 \x03(\v2\x16.anabranch.v1.DeliveryR\n" +
 	"deliveries\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\x02 \x01(\rR\ttimeoutMs\x12#\n" +
-	"\rsession_token\x18\x03 \x01(\fR\fsessionToken\"\x96\x02\n" +
+	"\rsession_token\x18\x03 \x01(\fR\fsessionToken\x12\x1a\n" +
+	"\battempts\x18\x04 \x01(\rR\battempts\x12\x10\n" +
+	"\x03gap\x18\x05 \x01(\tR\x03gap\"\xb2\x02\n" +
 	"\bDelivery\x121\n" +
 	"\x05event\x18\x01 \x01(\v2\x1b.anabranch.v1.RecordedEventR\x05event\x12\x18\n" +
 	"\areceipt\x18\x02 \x01(\fR\areceipt\x12\x18\n" +
 	"\aattempt\x18\x03 \x01(\rR\aattempt\x125\n" +
-	"\x06stored\x18\x04 \x01(\v2\x1d.anabranch.v1.Delivery.StoredR\x06stored\x1al\n" +
+	"\x06stored\x18\x04 \x01(\v2\x1d.anabranch.v1.Delivery.StoredR\x06stored\x12\x1a\n" +
+	"\bidentity\x18\x05 \x01(\fR\bidentity\x1al\n" +
 	"\x06Stored\x12\x14\n" +
 	"\x05event\x18\x01 \x01(\fR\x05event\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x06R\x05stamp\x12\x1a\n" +
@@ -2310,95 +2684,104 @@ func file_anabranch_v1_groups_proto_rawDescGZIP() []byte {
 	return file_anabranch_v1_groups_proto_rawDescData
 }
 
-var file_anabranch_v1_groups_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_anabranch_v1_groups_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_anabranch_v1_groups_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_anabranch_v1_groups_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_anabranch_v1_groups_proto_goTypes = []any{
-	(Settlement_Outcome)(0),           // 0: anabranch.v1.Settlement.Outcome
-	(*GroupSettings)(nil),             // 1: anabranch.v1.GroupSettings
-	(*GroupStart)(nil),                // 2: anabranch.v1.GroupStart
-	(*CreateGroupRequest)(nil),        // 3: anabranch.v1.CreateGroupRequest
-	(*ChangeGroupRequest)(nil),        // 4: anabranch.v1.ChangeGroupRequest
-	(*GroupChanged)(nil),              // 5: anabranch.v1.GroupChanged
-	(*ListGroupsRequest)(nil),         // 6: anabranch.v1.ListGroupsRequest
-	(*ListGroupsResponse)(nil),        // 7: anabranch.v1.ListGroupsResponse
-	(*GroupSummary)(nil),              // 8: anabranch.v1.GroupSummary
-	(*DescribeGroupRequest)(nil),      // 9: anabranch.v1.DescribeGroupRequest
-	(*DescribeGroupResponse)(nil),     // 10: anabranch.v1.DescribeGroupResponse
-	(*ListKafkaGroupsRequest)(nil),    // 11: anabranch.v1.ListKafkaGroupsRequest
-	(*ListKafkaGroupsResponse)(nil),   // 12: anabranch.v1.ListKafkaGroupsResponse
-	(*KafkaGroup)(nil),                // 13: anabranch.v1.KafkaGroup
-	(*SavepointRequest)(nil),          // 14: anabranch.v1.SavepointRequest
-	(*SavepointResponse)(nil),         // 15: anabranch.v1.SavepointResponse
-	(*ParkedEvent)(nil),               // 16: anabranch.v1.ParkedEvent
-	(*FetchRequest)(nil),              // 17: anabranch.v1.FetchRequest
-	(*FetchResponse)(nil),             // 18: anabranch.v1.FetchResponse
-	(*Delivery)(nil),                  // 19: anabranch.v1.Delivery
-	(*SettleRequest)(nil),             // 20: anabranch.v1.SettleRequest
-	(*Settlement)(nil),                // 21: anabranch.v1.Settlement
-	(*SettleResponse)(nil),            // 22: anabranch.v1.SettleResponse
-	(*ChangeGroupRequest_Parked)(nil), // 23: anabranch.v1.ChangeGroupRequest.Parked
-	(*ChangeGroupRequest_Delete)(nil), // 24: anabranch.v1.ChangeGroupRequest.Delete
-	(*KafkaGroup_Member)(nil),         // 25: anabranch.v1.KafkaGroup.Member
-	(*KafkaGroup_Partition)(nil),      // 26: anabranch.v1.KafkaGroup.Partition
-	(*FetchRequest_Postponed)(nil),    // 27: anabranch.v1.FetchRequest.Postponed
-	(*Delivery_Stored)(nil),           // 28: anabranch.v1.Delivery.Stored
-	(*Filter)(nil),                    // 29: anabranch.v1.Filter
-	(*ReadRequest_End)(nil),           // 30: anabranch.v1.ReadRequest.End
-	(*Dot)(nil),                       // 31: anabranch.v1.Dot
-	(*RecordedEvent)(nil),             // 32: anabranch.v1.RecordedEvent
-	(*Refusal_Group)(nil),             // 33: anabranch.v1.Refusal.Group
+	(ChangeGroupRequest_Passed)(0),       // 0: anabranch.v1.ChangeGroupRequest.Passed
+	(Settlement_Outcome)(0),              // 1: anabranch.v1.Settlement.Outcome
+	(*GroupSettings)(nil),                // 2: anabranch.v1.GroupSettings
+	(*GroupStart)(nil),                   // 3: anabranch.v1.GroupStart
+	(*CreateGroupRequest)(nil),           // 4: anabranch.v1.CreateGroupRequest
+	(*ChangeGroupRequest)(nil),           // 5: anabranch.v1.ChangeGroupRequest
+	(*GroupChanged)(nil),                 // 6: anabranch.v1.GroupChanged
+	(*ListGroupsRequest)(nil),            // 7: anabranch.v1.ListGroupsRequest
+	(*ListGroupsResponse)(nil),           // 8: anabranch.v1.ListGroupsResponse
+	(*GroupSummary)(nil),                 // 9: anabranch.v1.GroupSummary
+	(*DescribeGroupRequest)(nil),         // 10: anabranch.v1.DescribeGroupRequest
+	(*DescribeGroupResponse)(nil),        // 11: anabranch.v1.DescribeGroupResponse
+	(*ListKafkaGroupsRequest)(nil),       // 12: anabranch.v1.ListKafkaGroupsRequest
+	(*ListKafkaGroupsResponse)(nil),      // 13: anabranch.v1.ListKafkaGroupsResponse
+	(*KafkaGroup)(nil),                   // 14: anabranch.v1.KafkaGroup
+	(*SavepointRequest)(nil),             // 15: anabranch.v1.SavepointRequest
+	(*SavepointResponse)(nil),            // 16: anabranch.v1.SavepointResponse
+	(*ParkedEvent)(nil),                  // 17: anabranch.v1.ParkedEvent
+	(*FetchRequest)(nil),                 // 18: anabranch.v1.FetchRequest
+	(*FetchResponse)(nil),                // 19: anabranch.v1.FetchResponse
+	(*Delivery)(nil),                     // 20: anabranch.v1.Delivery
+	(*SettleRequest)(nil),                // 21: anabranch.v1.SettleRequest
+	(*Settlement)(nil),                   // 22: anabranch.v1.Settlement
+	(*SettleResponse)(nil),               // 23: anabranch.v1.SettleResponse
+	(*ChangeGroupRequest_Parked)(nil),    // 24: anabranch.v1.ChangeGroupRequest.Parked
+	(*ChangeGroupRequest_Delete)(nil),    // 25: anabranch.v1.ChangeGroupRequest.Delete
+	(*ChangeGroupRequest_AcceptGap)(nil), // 26: anabranch.v1.ChangeGroupRequest.AcceptGap
+	(*ChangeGroupRequest_Update)(nil),    // 27: anabranch.v1.ChangeGroupRequest.Update
+	(*ChangeGroupRequest_Names)(nil),     // 28: anabranch.v1.ChangeGroupRequest.Names
+	(*KafkaGroup_Member)(nil),            // 29: anabranch.v1.KafkaGroup.Member
+	(*KafkaGroup_Partition)(nil),         // 30: anabranch.v1.KafkaGroup.Partition
+	(*FetchRequest_Postponed)(nil),       // 31: anabranch.v1.FetchRequest.Postponed
+	(*Delivery_Stored)(nil),              // 32: anabranch.v1.Delivery.Stored
+	(*Filter)(nil),                       // 33: anabranch.v1.Filter
+	(*ReadRequest_End)(nil),              // 34: anabranch.v1.ReadRequest.End
+	(*Dot)(nil),                          // 35: anabranch.v1.Dot
+	(*RecordedEvent)(nil),                // 36: anabranch.v1.RecordedEvent
+	(*Refusal_Group)(nil),                // 37: anabranch.v1.Refusal.Group
 }
 var file_anabranch_v1_groups_proto_depIdxs = []int32{
-	29, // 0: anabranch.v1.GroupSettings.filter:type_name -> anabranch.v1.Filter
-	30, // 1: anabranch.v1.GroupStart.end:type_name -> anabranch.v1.ReadRequest.End
-	1,  // 2: anabranch.v1.CreateGroupRequest.settings:type_name -> anabranch.v1.GroupSettings
-	2,  // 3: anabranch.v1.CreateGroupRequest.start:type_name -> anabranch.v1.GroupStart
-	2,  // 4: anabranch.v1.ChangeGroupRequest.reset:type_name -> anabranch.v1.GroupStart
-	23, // 5: anabranch.v1.ChangeGroupRequest.replay:type_name -> anabranch.v1.ChangeGroupRequest.Parked
-	23, // 6: anabranch.v1.ChangeGroupRequest.drop:type_name -> anabranch.v1.ChangeGroupRequest.Parked
-	24, // 7: anabranch.v1.ChangeGroupRequest.delete:type_name -> anabranch.v1.ChangeGroupRequest.Delete
-	8,  // 8: anabranch.v1.ListGroupsResponse.groups:type_name -> anabranch.v1.GroupSummary
-	1,  // 9: anabranch.v1.GroupSummary.settings:type_name -> anabranch.v1.GroupSettings
-	31, // 10: anabranch.v1.DescribeGroupRequest.parked_after:type_name -> anabranch.v1.Dot
-	8,  // 11: anabranch.v1.DescribeGroupResponse.summary:type_name -> anabranch.v1.GroupSummary
-	16, // 12: anabranch.v1.DescribeGroupResponse.parked:type_name -> anabranch.v1.ParkedEvent
-	16, // 13: anabranch.v1.DescribeGroupResponse.failing:type_name -> anabranch.v1.ParkedEvent
-	13, // 14: anabranch.v1.ListKafkaGroupsResponse.groups:type_name -> anabranch.v1.KafkaGroup
-	25, // 15: anabranch.v1.KafkaGroup.members:type_name -> anabranch.v1.KafkaGroup.Member
-	26, // 16: anabranch.v1.KafkaGroup.partitions:type_name -> anabranch.v1.KafkaGroup.Partition
-	31, // 17: anabranch.v1.ParkedEvent.dot:type_name -> anabranch.v1.Dot
-	31, // 18: anabranch.v1.FetchRequest.seize:type_name -> anabranch.v1.Dot
-	27, // 19: anabranch.v1.FetchRequest.postponed:type_name -> anabranch.v1.FetchRequest.Postponed
-	19, // 20: anabranch.v1.FetchResponse.deliveries:type_name -> anabranch.v1.Delivery
-	32, // 21: anabranch.v1.Delivery.event:type_name -> anabranch.v1.RecordedEvent
-	28, // 22: anabranch.v1.Delivery.stored:type_name -> anabranch.v1.Delivery.Stored
-	21, // 23: anabranch.v1.SettleRequest.settlements:type_name -> anabranch.v1.Settlement
-	0,  // 24: anabranch.v1.Settlement.outcome:type_name -> anabranch.v1.Settlement.Outcome
-	33, // 25: anabranch.v1.SettleResponse.refused:type_name -> anabranch.v1.Refusal.Group
-	31, // 26: anabranch.v1.ChangeGroupRequest.Parked.events:type_name -> anabranch.v1.Dot
-	3,  // 27: anabranch.v1.Groups.Create:input_type -> anabranch.v1.CreateGroupRequest
-	4,  // 28: anabranch.v1.Groups.Change:input_type -> anabranch.v1.ChangeGroupRequest
-	6,  // 29: anabranch.v1.Groups.List:input_type -> anabranch.v1.ListGroupsRequest
-	9,  // 30: anabranch.v1.Groups.Describe:input_type -> anabranch.v1.DescribeGroupRequest
-	11, // 31: anabranch.v1.Groups.ListKafka:input_type -> anabranch.v1.ListKafkaGroupsRequest
-	14, // 32: anabranch.v1.Groups.Savepoint:input_type -> anabranch.v1.SavepointRequest
-	17, // 33: anabranch.v1.Groups.Fetch:input_type -> anabranch.v1.FetchRequest
-	20, // 34: anabranch.v1.Groups.Settle:input_type -> anabranch.v1.SettleRequest
-	17, // 35: anabranch.v1.Groups.Claim:input_type -> anabranch.v1.FetchRequest
-	5,  // 36: anabranch.v1.Groups.Create:output_type -> anabranch.v1.GroupChanged
-	5,  // 37: anabranch.v1.Groups.Change:output_type -> anabranch.v1.GroupChanged
-	7,  // 38: anabranch.v1.Groups.List:output_type -> anabranch.v1.ListGroupsResponse
-	10, // 39: anabranch.v1.Groups.Describe:output_type -> anabranch.v1.DescribeGroupResponse
-	12, // 40: anabranch.v1.Groups.ListKafka:output_type -> anabranch.v1.ListKafkaGroupsResponse
-	15, // 41: anabranch.v1.Groups.Savepoint:output_type -> anabranch.v1.SavepointResponse
-	18, // 42: anabranch.v1.Groups.Fetch:output_type -> anabranch.v1.FetchResponse
-	22, // 43: anabranch.v1.Groups.Settle:output_type -> anabranch.v1.SettleResponse
-	18, // 44: anabranch.v1.Groups.Claim:output_type -> anabranch.v1.FetchResponse
-	36, // [36:45] is the sub-list for method output_type
-	27, // [27:36] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	33, // 0: anabranch.v1.GroupSettings.filter:type_name -> anabranch.v1.Filter
+	34, // 1: anabranch.v1.GroupStart.end:type_name -> anabranch.v1.ReadRequest.End
+	2,  // 2: anabranch.v1.CreateGroupRequest.settings:type_name -> anabranch.v1.GroupSettings
+	3,  // 3: anabranch.v1.CreateGroupRequest.start:type_name -> anabranch.v1.GroupStart
+	3,  // 4: anabranch.v1.ChangeGroupRequest.reset:type_name -> anabranch.v1.GroupStart
+	24, // 5: anabranch.v1.ChangeGroupRequest.replay:type_name -> anabranch.v1.ChangeGroupRequest.Parked
+	24, // 6: anabranch.v1.ChangeGroupRequest.drop:type_name -> anabranch.v1.ChangeGroupRequest.Parked
+	25, // 7: anabranch.v1.ChangeGroupRequest.delete:type_name -> anabranch.v1.ChangeGroupRequest.Delete
+	27, // 8: anabranch.v1.ChangeGroupRequest.update:type_name -> anabranch.v1.ChangeGroupRequest.Update
+	26, // 9: anabranch.v1.ChangeGroupRequest.accept_gap:type_name -> anabranch.v1.ChangeGroupRequest.AcceptGap
+	9,  // 10: anabranch.v1.ListGroupsResponse.groups:type_name -> anabranch.v1.GroupSummary
+	2,  // 11: anabranch.v1.GroupSummary.settings:type_name -> anabranch.v1.GroupSettings
+	35, // 12: anabranch.v1.DescribeGroupRequest.parked_after:type_name -> anabranch.v1.Dot
+	9,  // 13: anabranch.v1.DescribeGroupResponse.summary:type_name -> anabranch.v1.GroupSummary
+	17, // 14: anabranch.v1.DescribeGroupResponse.parked:type_name -> anabranch.v1.ParkedEvent
+	17, // 15: anabranch.v1.DescribeGroupResponse.failing:type_name -> anabranch.v1.ParkedEvent
+	14, // 16: anabranch.v1.ListKafkaGroupsResponse.groups:type_name -> anabranch.v1.KafkaGroup
+	29, // 17: anabranch.v1.KafkaGroup.members:type_name -> anabranch.v1.KafkaGroup.Member
+	30, // 18: anabranch.v1.KafkaGroup.partitions:type_name -> anabranch.v1.KafkaGroup.Partition
+	35, // 19: anabranch.v1.ParkedEvent.dot:type_name -> anabranch.v1.Dot
+	35, // 20: anabranch.v1.FetchRequest.seize:type_name -> anabranch.v1.Dot
+	31, // 21: anabranch.v1.FetchRequest.postponed:type_name -> anabranch.v1.FetchRequest.Postponed
+	20, // 22: anabranch.v1.FetchResponse.deliveries:type_name -> anabranch.v1.Delivery
+	36, // 23: anabranch.v1.Delivery.event:type_name -> anabranch.v1.RecordedEvent
+	32, // 24: anabranch.v1.Delivery.stored:type_name -> anabranch.v1.Delivery.Stored
+	22, // 25: anabranch.v1.SettleRequest.settlements:type_name -> anabranch.v1.Settlement
+	1,  // 26: anabranch.v1.Settlement.outcome:type_name -> anabranch.v1.Settlement.Outcome
+	37, // 27: anabranch.v1.SettleResponse.refused:type_name -> anabranch.v1.Refusal.Group
+	35, // 28: anabranch.v1.ChangeGroupRequest.Parked.events:type_name -> anabranch.v1.Dot
+	28, // 29: anabranch.v1.ChangeGroupRequest.Update.types:type_name -> anabranch.v1.ChangeGroupRequest.Names
+	28, // 30: anabranch.v1.ChangeGroupRequest.Update.stream_prefixes:type_name -> anabranch.v1.ChangeGroupRequest.Names
+	0,  // 31: anabranch.v1.ChangeGroupRequest.Update.passed:type_name -> anabranch.v1.ChangeGroupRequest.Passed
+	4,  // 32: anabranch.v1.Groups.Create:input_type -> anabranch.v1.CreateGroupRequest
+	5,  // 33: anabranch.v1.Groups.Change:input_type -> anabranch.v1.ChangeGroupRequest
+	7,  // 34: anabranch.v1.Groups.List:input_type -> anabranch.v1.ListGroupsRequest
+	10, // 35: anabranch.v1.Groups.Describe:input_type -> anabranch.v1.DescribeGroupRequest
+	12, // 36: anabranch.v1.Groups.ListKafka:input_type -> anabranch.v1.ListKafkaGroupsRequest
+	15, // 37: anabranch.v1.Groups.Savepoint:input_type -> anabranch.v1.SavepointRequest
+	18, // 38: anabranch.v1.Groups.Fetch:input_type -> anabranch.v1.FetchRequest
+	21, // 39: anabranch.v1.Groups.Settle:input_type -> anabranch.v1.SettleRequest
+	18, // 40: anabranch.v1.Groups.Claim:input_type -> anabranch.v1.FetchRequest
+	6,  // 41: anabranch.v1.Groups.Create:output_type -> anabranch.v1.GroupChanged
+	6,  // 42: anabranch.v1.Groups.Change:output_type -> anabranch.v1.GroupChanged
+	8,  // 43: anabranch.v1.Groups.List:output_type -> anabranch.v1.ListGroupsResponse
+	11, // 44: anabranch.v1.Groups.Describe:output_type -> anabranch.v1.DescribeGroupResponse
+	13, // 45: anabranch.v1.Groups.ListKafka:output_type -> anabranch.v1.ListKafkaGroupsResponse
+	16, // 46: anabranch.v1.Groups.Savepoint:output_type -> anabranch.v1.SavepointResponse
+	19, // 47: anabranch.v1.Groups.Fetch:output_type -> anabranch.v1.FetchResponse
+	23, // 48: anabranch.v1.Groups.Settle:output_type -> anabranch.v1.SettleResponse
+	19, // 49: anabranch.v1.Groups.Claim:output_type -> anabranch.v1.FetchResponse
+	41, // [41:50] is the sub-list for method output_type
+	32, // [32:41] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_anabranch_v1_groups_proto_init() }
@@ -2420,14 +2803,17 @@ func file_anabranch_v1_groups_proto_init() {
 		(*ChangeGroupRequest_Replay)(nil),
 		(*ChangeGroupRequest_Drop)(nil),
 		(*ChangeGroupRequest_Delete_)(nil),
+		(*ChangeGroupRequest_Update_)(nil),
+		(*ChangeGroupRequest_AcceptGap_)(nil),
 	}
+	file_anabranch_v1_groups_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_anabranch_v1_groups_proto_rawDesc), len(file_anabranch_v1_groups_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   28,
+			NumEnums:      2,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

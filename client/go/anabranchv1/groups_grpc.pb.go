@@ -41,9 +41,9 @@ const (
 // A refusal about a group is FAILED_PRECONDITION with `Refusal.group`. Calls that write can also fail as
 // Events.Append does.
 type GroupsClient interface {
-	// Creates a group. Does nothing if it exists with these settings.
+	// Creates a group. Does nothing if it has these settings, or had them before an update.
 	Create(ctx context.Context, in *CreateGroupRequest, opts ...grpc.CallOption) (*GroupChanged, error)
-	// Resets, moves or deletes a group, or decides about its parked events.
+	// Updates, resets, moves or deletes a group, or decides about its parked events.
 	Change(ctx context.Context, in *ChangeGroupRequest, opts ...grpc.CallOption) (*GroupChanged, error)
 	// Returns groups, by name.
 	List(ctx context.Context, in *ListGroupsRequest, opts ...grpc.CallOption) (*ListGroupsResponse, error)
@@ -59,8 +59,8 @@ type GroupsClient interface {
 	Savepoint(ctx context.Context, in *SavepointRequest, opts ...grpc.CallOption) (*SavepointResponse, error)
 	// Returns the next events for a consumer. Waits up to a second for the first one.
 	//
-	// A consumer should always have one such call open, with 0 credits if it is busy. After 10 s without a call it
-	// counts as gone, and its events go to other consumers.
+	// A consumer should always have one such call open, with 0 credits if it is busy, so that a new leader learns
+	// which events it holds.
 	//
 	// Fails with FAILED_PRECONDITION if the payload of the next event is withheld from this region (docs/manage-data/data-residency.md).
 	Fetch(ctx context.Context, in *FetchRequest, opts ...grpc.CallOption) (*FetchResponse, error)
@@ -179,9 +179,9 @@ func (c *groupsClient) Claim(ctx context.Context, in *FetchRequest, opts ...grpc
 // A refusal about a group is FAILED_PRECONDITION with `Refusal.group`. Calls that write can also fail as
 // Events.Append does.
 type GroupsServer interface {
-	// Creates a group. Does nothing if it exists with these settings.
+	// Creates a group. Does nothing if it has these settings, or had them before an update.
 	Create(context.Context, *CreateGroupRequest) (*GroupChanged, error)
-	// Resets, moves or deletes a group, or decides about its parked events.
+	// Updates, resets, moves or deletes a group, or decides about its parked events.
 	Change(context.Context, *ChangeGroupRequest) (*GroupChanged, error)
 	// Returns groups, by name.
 	List(context.Context, *ListGroupsRequest) (*ListGroupsResponse, error)
@@ -197,8 +197,8 @@ type GroupsServer interface {
 	Savepoint(context.Context, *SavepointRequest) (*SavepointResponse, error)
 	// Returns the next events for a consumer. Waits up to a second for the first one.
 	//
-	// A consumer should always have one such call open, with 0 credits if it is busy. After 10 s without a call it
-	// counts as gone, and its events go to other consumers.
+	// A consumer should always have one such call open, with 0 credits if it is busy, so that a new leader learns
+	// which events it holds.
 	//
 	// Fails with FAILED_PRECONDITION if the payload of the next event is withheld from this region (docs/manage-data/data-residency.md).
 	Fetch(context.Context, *FetchRequest) (*FetchResponse, error)

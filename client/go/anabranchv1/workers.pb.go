@@ -368,15 +368,17 @@ func (x *ListWorkersResponse) GetWorkers() []*Worker {
 
 // A consumer group, or all copies of a projection.
 type Worker struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          WorkerKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=anabranch.v1.WorkerKind" json:"kind,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Category      string                 `protobuf:"bytes,3,opt,name=category,proto3" json:"category,omitempty"`
-	LagMs         uint64                 `protobuf:"varint,4,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`
-	LagEvents     *uint64                `protobuf:"varint,5,opt,name=lag_events,json=lagEvents,proto3,oneof" json:"lag_events,omitempty"` // only for groups and webhooks
-	Problem       *WorkerProblem         `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
-	Parked        uint64                 `protobuf:"varint,7,opt,name=parked,proto3" json:"parked,omitempty"`
-	SilentMs      uint64                 `protobuf:"varint,8,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"` // time since the last report, once that is more than 10 s; otherwise 0
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Kind      WorkerKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=anabranch.v1.WorkerKind" json:"kind,omitempty"`
+	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Category  string                 `protobuf:"bytes,3,opt,name=category,proto3" json:"category,omitempty"`
+	LagMs     uint64                 `protobuf:"varint,4,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`
+	LagEvents *uint64                `protobuf:"varint,5,opt,name=lag_events,json=lagEvents,proto3,oneof" json:"lag_events,omitempty"` // only for groups and webhooks
+	Problem   *WorkerProblem         `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	Parked    uint64                 `protobuf:"varint,7,opt,name=parked,proto3" json:"parked,omitempty"`
+	SilentMs  uint64                 `protobuf:"varint,8,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"` // time since the last report, once that is more than 10 s; otherwise 0
+	// Types that upcasters make of a group's types, and that its filter lacks. It gets no events that are written with them.
+	MissedTypes   []string `protobuf:"bytes,9,rep,name=missed_types,json=missedTypes,proto3" json:"missed_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -467,6 +469,13 @@ func (x *Worker) GetSilentMs() uint64 {
 	return 0
 }
 
+func (x *Worker) GetMissedTypes() []string {
+	if x != nil {
+		return x.MissedTypes
+	}
+	return nil
+}
+
 var File_anabranch_v1_workers_proto protoreflect.FileDescriptor
 
 const file_anabranch_v1_workers_proto_rawDesc = "" +
@@ -490,7 +499,7 @@ const file_anabranch_v1_workers_proto_rawDesc = "" +
 	"\x12ListWorkersRequest\x12#\n" +
 	"\ronly_reported\x18\x01 \x01(\bR\fonlyReported\"E\n" +
 	"\x13ListWorkersResponse\x12.\n" +
-	"\aworkers\x18\x01 \x03(\v2\x14.anabranch.v1.WorkerR\aworkers\"\x9c\x02\n" +
+	"\aworkers\x18\x01 \x03(\v2\x14.anabranch.v1.WorkerR\aworkers\"\xbf\x02\n" +
 	"\x06Worker\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.anabranch.v1.WorkerKindR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -500,7 +509,8 @@ const file_anabranch_v1_workers_proto_rawDesc = "" +
 	"lag_events\x18\x05 \x01(\x04H\x00R\tlagEvents\x88\x01\x01\x125\n" +
 	"\aproblem\x18\x06 \x01(\v2\x1b.anabranch.v1.WorkerProblemR\aproblem\x12\x16\n" +
 	"\x06parked\x18\a \x01(\x04R\x06parked\x12\x1b\n" +
-	"\tsilent_ms\x18\b \x01(\x04R\bsilentMsB\r\n" +
+	"\tsilent_ms\x18\b \x01(\x04R\bsilentMs\x12!\n" +
+	"\fmissed_types\x18\t \x03(\tR\vmissedTypesB\r\n" +
 	"\v_lag_events*u\n" +
 	"\n" +
 	"WorkerKind\x12\x1b\n" +

@@ -113,7 +113,7 @@ export const cursorReadOptions = selecting(
   shape<CursorReadOptions>({ ...selection, fromRevision: count, backwards: flag, cursor: bytes, limit: count }),
 );
 const start = { cursor: bytes, fromEnd: flag };
-export const followOptions = selecting(shape<FollowOptions>({ ...selection, ...start, withHealth: flag, withoutLosers: flag }));
+export const followOptions = selecting(shape<FollowOptions>({ ...selection, ...start, withHealth: flag, withoutLosers: flag, withTruncations: flag }));
 export const groupOptions = selecting(
   shape<GroupOptions>({
     category: text, regional: flag, timeoutMs: time, attempts: count, home: text, types: texts, ...start, countLosers: flag,
@@ -146,7 +146,7 @@ export const cacheOptions = shape({ capacity: count });
 export const projectionOptions = selecting(shape(
   {
     connect: callable, reset: callable, apply: callable, category: text, types: texts, order: selection.order, upcast: flag,
-    countLosers: flag,
+    countLosers: flag, withTruncations: flag,
   },
   ["connect", "reset", "apply"],
 ));

@@ -222,7 +222,7 @@ export class Client {
     const attempts = this.calls.attempts({ timeoutMs: Infinity });
     const request = () => ({
       ...selection, ...payloads(options, attempts), follow: true, withoutLosers: options.withoutLosers,
-      ...startOf({ ...options, cursor }),
+      withTruncations: options.withTruncations, ...startOf({ ...options, cursor }),
     });
     const health = new Health();
     const gap = options.withHealth ? null : undefined;
@@ -235,7 +235,7 @@ export class Client {
       const events = frame?.batch?.events.map(toEvent) ?? [];
       const blockedBy = frame?.heartbeat?.blockedBy ?? [];
       const caughtUp = frame?.frame === "caughtUp";
-      yield { events, cursor, caughtUp, blockedBy, ...regionOf(attempts), ...health.state };
+      yield { events, cursor, caughtUp, blockedBy, ...regionOf(attempts), ...health.state, ...loggedGap(frame?.gap) };
     }
   }
 
@@ -473,6 +473,7 @@ export class Client {
     const request = () => ({ ...selection, ...payloads(options, attempts), ...place, maxEvents, withCursor, withOutcomes });
     for await (const frame of this.calls.stream(Events.Read, request, attempts)) {
       const events = frame.batch?.events ?? [];
+      loggedGap(frame.gap);
       yield { events, cursor: frame.cursor };
       if (options.limit) {
         maxEvents -= events.length;
@@ -578,6 +579,11 @@ export class Client {
     if (answer.inserted.length > 0) appended.inserted = answer.inserted;
     return appended;
   }
+}
+
+function loggedGap(gap?: string): { gap?: string } {
+  if (gap) console.warn(`anabranch: retention has deleted events of ${JSON.stringify(gap)} before they were read`);
+  return gap ? { gap } : {};
 }
 
 function regionOf({ region }: Attempts): { region?: string } {

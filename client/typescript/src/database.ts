@@ -159,7 +159,7 @@ export class Database<C extends Connection = Connection> {
     return failure;
   }
 
-  private isInterrupted(error: unknown): boolean {
+  isInterrupted(error: unknown): boolean {
     return isPassing(error) || this.isLost;
   }
 

@@ -24,6 +24,7 @@ export class Member {
   /** Work on each event that is not settled yet, by its receipt in hexadecimal. */
   private readonly held = new Map<string, Promise<void>>();
   private readonly errors: unknown[] = [];
+  private gap = "";
   private onFreed = () => {};
   /** Events that are done. They are settled in one call, at the next turn of the event loop. */
   private done?: { settlements: Settlement[]; settled: Promise<unknown> };
@@ -38,6 +39,10 @@ export class Member {
     await this.supply(handler).catch((error: unknown) => this.errors.push(error));
     await Promise.all(this.held.values());
     if (this.errors.length > 0) throw this.errors[0];
+  }
+
+  private log(text: string): void {
+    console.warn(`group ${this.group}: ${text}`);
   }
 
   private isEnding(): boolean {
@@ -84,8 +89,10 @@ export class Member {
 
   /** Has no effect if a time-out or an append with `done` has ended the attempt. */
   private settle(settlement: Settlement): Promise<unknown> {
-    const send = (settlements: Settlement[]) =>
-      this.repeat(Groups.Settle, { group: this.group, settlements }, () => this.isEnding());
+    const send = async (settlements: Settlement[]) => {
+      const { refused } = await this.repeat(Groups.Settle, { group: this.group, settlements }, () => this.isEnding());
+      if (refused.some(({ why }) => why === "NOT_OWNER")) this.log("a handler has ended too late, so its event comes again");
+    };
     // A node may refuse the whole call because of another outcome.
     if (settlement.outcome !== "DONE") return send([settlement]);
     if (!this.done) {
@@ -110,7 +117,10 @@ export class Member {
       return { group, member: this.id, number, held, credits, atOnce: credits === 0, upcast: this.options.upcast };
     };
     try {
-      return (await this.repeat(Groups.Fetch, request, () => this.hasEnded())).deliveries;
+      const { deliveries, gap } = await this.repeat(Groups.Fetch, request, () => this.hasEnded());
+      if (gap && !this.gap) this.log(`retention has deleted events of ${JSON.stringify(gap)} before they were handled`);
+      this.gap = gap;
+      return deliveries;
     } catch (error) {
       if (!(error instanceof GroupRefused && error.why === "FULL")) throw error;
       await sleep(PAUSE_MS);

@@ -33,10 +33,10 @@ export class Failed extends Error {
   readonly summary: string;
   readonly problem: ProjectionProblem;
 
-  constructor(cause: unknown, role: string, on = "", event?: Event) {
+  constructor(cause: unknown, role: string, on = "", event?: Event, remedy = "") {
     super(Object(cause).message, { cause });
     this.summary = `\`${role}\` has failed with ${kindOf(cause)}${on && ` on ${on}`}`;
-    const remedy = event ? "or set `onError` to skip or park the event" : "and start the projection again";
+    remedy ||= event ? "or set `onError` to skip or park the event" : "and start the projection again";
     this.problem = { reason: `${this.summary}; correct it, ${remedy}`, event };
   }
 
@@ -129,7 +129,7 @@ export abstract class Copy<C extends Connection> {
         return await Database.use(this.tables.connect, limits, (db) => this.runConnected(db));
       } catch (error) {
         if (!(error instanceof Interrupted)) throw error;
-        this.monitor.show(DATABASE, error.message);
+        this.monitor.show({ ...DATABASE, event: error.cause instanceof Failed ? error.cause.problem.event : undefined }, error.message);
         await pause(STAND_BY_MS, this.stop);
       }
     }
@@ -159,6 +159,7 @@ export abstract class Copy<C extends Connection> {
   private *load(): Steps<Place> {
     const place = yield* this.rows.place(this.db);
     this.monitor.deadLetters = yield* this.rows.deadLetters(this.db);
+    this.monitor.hasGap = yield* this.rows.hasGap(this.db);
     if (!place || (this.rows.forgets && place.forgotten === undefined)) {
       throw new Error(`anabranch_cursors has lost a row of ${this.rows.name}; start the projection again`);
     }

@@ -41,6 +41,8 @@ interface Loss {
 
 export class EventCopy<C extends Connection> extends Copy<C> {
   private missingSince?: number;
+  /** Last failure of `apply`. */
+  private failed?: Failed;
 
   constructor(tables: Tables<C>, private readonly options: EventOptions<C>, monitor: Monitor, stop: AbortSignal) {
     super(tables, monitor, stop);
@@ -95,7 +97,11 @@ export class EventCopy<C extends Connection> extends Copy<C> {
   }
 
   /** Returns false if another copy has moved a cursor. */
-  private async take({ events, cursor, problem, blockedBy }: Batch, isLive: boolean): Promise<boolean> {
+  private async take({ events, cursor, problem, blockedBy, gap }: Batch, isLive: boolean): Promise<boolean> {
+    if (gap) {
+      await this.db.transaction(this.rows.noteGap(this.db));
+      this.monitor.hasGap = true;
+    }
     const failures: Failed[] = [];
     const hasEvents = events.length > 0;
     if (hasEvents) this.monitor.behindSinceMs = events.reduce((oldest, each) => Math.min(oldest, each.unixMs), Infinity);
@@ -116,18 +122,36 @@ export class EventCopy<C extends Connection> extends Copy<C> {
   private *apply(events: Event[], failures: Failed[]): Steps {
     if ((this.options.onError ?? "stop") === "stop") return yield* this.applyAll(events);
     // A savepoint for each event is slow, so only a batch that has failed gets them.
-    if (!(yield* this.db.attempt(this.applyAll(events), Failed))) return;
+    if (!(yield* this.attempt(events))) return;
     for (const event of events) {
-      const failed = yield* this.db.attempt(this.applyAll([event]), Failed);
+      const failed = yield* this.attempt([event]);
       if (!failed) continue;
       failures.push(failed);
       if (this.options.onError === "park") yield* this.rows.park(this.db, event, failed.cause);
     }
   }
 
+  private *attempt(events: Event[]): Steps<Failed | undefined> {
+    const earlier = this.failed;
+    try {
+      return yield* this.db.attempt(this.applyAll(events), Failed);
+    } catch (error) {
+      const event = this.failed?.problem.event;
+      if (!event || this.failed === earlier || error instanceof Failed || this.db.isInterrupted(error)) throw error;
+      const remedy = "because its error has also ended the transaction, as `OR ROLLBACK` does";
+      throw new Failed(this.failed!.cause, "apply", described(event), event, remedy);
+    }
+  }
+
   private *applyAll(events: Event[]): Steps {
     for (const event of events) {
-      yield* this.db.call((db) => this.options.apply(db, event), (error) => new Failed(error, "apply", described(event), event));
+      this.monitor.applying = { event, since: performance.now() };
+      try {
+        const failed = (error: unknown) => (this.failed = new Failed(error, "apply", described(event), event));
+        yield* this.db.call((db) => this.options.apply(db, event), failed);
+      } finally {
+        this.monitor.applying = undefined;
+      }
     }
   }
 

@@ -53,9 +53,19 @@ export class Rows {
       throw new Error(`projection ${this.name} was replaced by ${successorOf(yield* this.place(db))}; rebuild that one`);
     }
     yield* db.change("UPDATE anabranch_cursors SET cursor = '' WHERE name = ?", this.secondName);
+    yield* db.change("DELETE FROM anabranch_cursors WHERE name = ?", `${this.name}:gap`);
     if (yield* db.hasTable("anabranch_dead_letters")) {
       yield* db.change("DELETE FROM anabranch_dead_letters WHERE projection = ?", this.name);
     }
+  }
+
+  /** Records that retention has deleted events before they were applied. */
+  *noteGap(db: Database): Steps {
+    yield* db.change(`${INSERT} DO NOTHING`, `${this.name}:gap`, "");
+  }
+
+  *hasGap(db: Database): Steps<boolean> {
+    return (yield* db.text("SELECT cursor FROM anabranch_cursors WHERE name = ?", `${this.name}:gap`)) !== undefined;
   }
 
   /** Returns false, and changes nothing, unless both cursors are at `old`. */

@@ -5,14 +5,20 @@ import type { ReportRequest } from "./generated/anabranch/v1/ReportRequest.js";
 import type { ProjectionProblem, ProjectionStatus } from "./projection.js";
 import type { Regions } from "./regions.js";
 import { unary, Workers } from "./rpc.js";
+import type { Event } from "./types.js";
 
 /** Time between two reports, and the longest wait for an answer. */
 const REPORT_EVERY_MS = 2000;
+/** Time after which the status names an event that is still being applied. */
+const SLOW_AFTER_MS = 5000;
 
 export class Monitor {
   /** Unix time of the oldest event that waits. */
   behindSinceMs?: number;
   deadLetters = 0;
+  hasGap = false;
+  /** Event within `apply`, and the time of the call. */
+  applying?: { event: Event; since: number };
   private problem?: ProjectionProblem;
 
   constructor(private readonly name: string) {}
@@ -20,7 +26,17 @@ export class Monitor {
   status(): ProjectionStatus {
     // A node's clock may be ahead, but 0 means that nothing waits.
     const lagMs = this.behindSinceMs === undefined ? 0 : Math.max(Date.now() - this.behindSinceMs, 1);
-    return { lagMs, problem: this.problem, deadLetters: this.deadLetters };
+    return { lagMs, problem: this.slow() ?? this.problem ?? this.gap(), deadLetters: this.deadLetters };
+  }
+
+  private slow(): ProjectionProblem | undefined {
+    if (!this.applying || performance.now() - this.applying.since < SLOW_AFTER_MS) return undefined;
+    return { reason: `\`apply\` has not returned for ${SLOW_AFTER_MS / 1000} s`, event: this.applying.event };
+  }
+
+  private gap(): ProjectionProblem | undefined {
+    const remedy = `rebuild the projection, or delete its row ${this.name}:gap in anabranch_cursors`;
+    return this.hasGap ? { reason: `retention has deleted events before they were applied; ${remedy}` } : undefined;
   }
 
   log(text: string): void {

@@ -38,6 +38,8 @@ export interface ProjectionOptions<C> extends TableOptions<C, Event>, Pick<Selec
    * until all regions hold it, and losers are left out.
    */
   countLosers?: boolean;
+  /** True: `apply` also gets an event of the type `$truncated` for each deletion that leaves no marker. */
+  withTruncations?: boolean;
 }
 
 /**

@@ -134,6 +134,8 @@ export interface FollowOptions extends Selection {
   cursor?: Uint8Array;
   /** True: an event that can lose under a conflict policy waits until all regions hold it, and losers are left out. */
   withoutLosers?: boolean;
+  /** True: each deletion that leaves no marker comes as an event of the type `$truncated`. */
+  withTruncations?: boolean;
   /** True: batches tell if the region is cut off. Empty ones then also come while no node answers. */
   withHealth?: boolean;
   /** True: without a cursor, it leaves out the events that exist when its first batch is requested. */
@@ -250,6 +252,8 @@ export interface Batch {
   cutOffFrom?: string[];
   /** With `withHealth`: reason why no node or no leader answers. */
   problem?: string;
+  /** A stream in which retention has deleted events before this subscription got them. */
+  gap?: string;
 }
 
 export interface GroupOptions {
@@ -261,7 +265,7 @@ export interface GroupOptions {
   countLosers?: boolean;
   /** Time that a member has for an event. Default: 30 s. */
   timeoutMs?: number;
-  /** Number of failures after which an event is parked. Default: 10. */
+  /** Number of failures after which an event is parked. Default: no limit. */
   attempts?: number;
   /** Region that hands out the events. Default: the home of the category, or else the region that is asked. */
   home?: string;

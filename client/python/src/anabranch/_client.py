@@ -1,5 +1,6 @@
 """The client and its calls."""
 import copy
+import logging
 import math
 import os
 import threading
@@ -351,6 +352,7 @@ class Client:
         payloads_required: bool | None = None,
         from_end: bool = False,
         without_losers: bool = False,
+        with_truncations: bool = False,
     ) -> Generator[Batch, None, None]:
         """Yields existing and new events, from the start or after `cursor`. Reconnects without a time limit.
 
@@ -361,6 +363,8 @@ class Client:
         With `without_losers`, an event that can lose under a conflict policy waits until all regions hold it, and
         losers are left out.
 
+        With `with_truncations`, each deletion that leaves no marker comes as an event of the type `$truncated`.
+
         With `with_health`, batches tell if the region is cut off. Empty ones then also come while no node answers.
         """
         request = _selection(stream, category, types, order)
@@ -368,6 +372,7 @@ class Client:
         request.follow = True
         request.upcast = upcast
         request.without_losers = without_losers
+        request.with_truncations = with_truncations
         request.with_conflicts = with_conflicts
         if cursor:
             request.cursor = cursor
@@ -390,7 +395,7 @@ class Client:
             cursor = request.cursor if request.HasField("query") else _cursors.remember(request.cursor, selection)
             yield Batch(
                 events, cursor, frame.HasField("caught_up"), list(frame.heartbeat.blocked_by), attempts.region.name,
-                list(health.cut_off_from), health.problem,
+                list(health.cut_off_from), health.problem, _logged_gap(frame),
             )
 
     @blocking
@@ -410,21 +415,22 @@ class Client:
 
     @blocking
     async def create_group(
-        self, group: str, *, category: str = "", regional: bool = False, timeout: float = 30, attempts: int = 10,
-        home: str = "", types: Sequence[str] = (), cursor: bytes | None = None, from_end: bool = False,
-        count_losers: bool = False,
+        self, group: str, *, category: str = "", regional: bool = False, timeout: float | None = None,
+        attempts: int | None = None, home: str = "", types: Sequence[str] = (), cursor: bytes | None = None,
+        from_end: bool = False, count_losers: bool = False,
     ) -> None:
         """Creates a consumer group for a category, or else for all streams. Repeating it has no effect.
 
-        A member has `timeout` for an event. After `attempts` failures, the event is parked. With `regional`, each
-        region hands out the events that were written there. Otherwise the region `home` hands out all events.
+        A member has `timeout` for an event, by default 30 s. With `attempts`, an event is parked after so many failures.
+        With `regional`, each region hands out the events that were written there. Otherwise the region `home` hands out all events.
 
         With `types`, it has only such events. It begins after `cursor`, or else at the start, or the end with `from_end`.
         Under a conflict policy that picks winners, it gets the losers too, and is refused without `count_losers`.
         """
         if category is None:
             raise TypeError("category is None; leave it out to select all streams")
-        settings = {"category": category, "regional": regional, "timeout_ms": _ms(timeout), "attempts": attempts}
+        timeout_ms = None if timeout is None else _ms(timeout)
+        settings = {"category": category, "regional": regional, "timeout_ms": timeout_ms, "attempts": attempts}
         request = groups_pb2.CreateGroupRequest(group=group, settings=settings, home=home, count_losers=count_losers)
         request.settings.filter.types.extend(texts("types", types))
         if cursor:
@@ -654,6 +660,7 @@ class Client:
         # Revisions and regional positions differ between regions. Cursors and global positions do not.
         attempts = self._calls.attempts(only=self._calls.regions.own if request.HasField("revision") else None)
         for frame in self._calls.stream(_reading(request, attempts, payloads_required), request, attempts):
+            _logged_gap(frame)
             events = list(map(event_of, frame.batch.events))
             yield from events
             if frame.cursor and request.with_cursor and ends is not None:
@@ -731,6 +738,12 @@ def _reading(request: events_pb2.ReadRequest, attempts: Attempts, payloads_requi
 
 def _is_checked_here(request: events_pb2.AppendRequest) -> bool:
     return any(not each.HasField("any") and not each.condition.strict for each in request.expectations)
+
+
+def _logged_gap(frame: events_pb2.ReadResponse) -> str:
+    if frame.gap:
+        logging.getLogger("anabranch").warning("retention has deleted events of %r before they were read", frame.gap)
+    return frame.gap
 
 
 def _ms(seconds: float) -> int:

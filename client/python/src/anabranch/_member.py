@@ -2,6 +2,7 @@
 
 One call settles all events whose handlers have ended during the call before.
 """
+import logging
 import math
 import secrets
 import threading
@@ -19,12 +20,15 @@ from ._errors import GroupRefused, Park, RetryAfter, Unavailable
 from ._handler import Finisher, NotRun
 from ._nodes import Node
 from ._waits import finish
+from .v1.events_pb2 import Refusal
 from .v1.groups_pb2 import Delivery, FetchRequest, Settlement, SettleRequest
 
 # Pause between the calls of a busy member, and after a failed call. A new leader waits only 300 ms for members.
 PAUSE = 0.1
 # Most events that a node lets a member hold.
 HELD_MAX = 500
+
+_log = logging.getLogger("anabranch")
 
 
 class Member:
@@ -42,6 +46,7 @@ class Member:
         # Settlements that wait for the call in progress. It is None while there is no such call.
         self._unsent: list[Settlement] | None = None
         self._errors: list[BaseException] = []
+        self._gap = ""
 
     def run(self, handler: Callable[[Delivery], object]) -> None:
         """Handles and settles events until `stop`, and then leaves the group."""
@@ -125,7 +130,9 @@ class Member:
             try:
                 # This has no effect if a time-out or an append with `done` has ended the attempt.
                 request = SettleRequest(group=self._group, settlements=batch)
-                self._repeat(lambda node: node.groups.Settle, request, self._is_ending)
+                answer = self._repeat(lambda node: node.groups.Settle, request, self._is_ending)
+                if any(each.why == Refusal.Group.NOT_OWNER for each in answer.refused):
+                    _log.warning("group %s: a handler has ended too late, so its event comes again", self._group)
             except Exception as error:
                 self._errors.append(error)
             with self._freed:
@@ -140,12 +147,16 @@ class Member:
 
     def _fetch(self) -> Sequence[Delivery]:
         try:
-            return self._repeat(self._next_fetch, self._request, self._has_ended).deliveries
+            answer = self._repeat(self._next_fetch, self._request, self._has_ended)
         except GroupRefused as error:
             if error.why != "FULL":
                 raise
             time.sleep(PAUSE)
             return []
+        if answer.gap and not self._gap:
+            _log.warning("group %s: retention has deleted events of %r before they were handled", self._group, answer.gap)
+        self._gap = answer.gap
+        return answer.deliveries
 
     def _next_fetch(self, node: Node) -> Any:
         """Brings the request up to date. Each attempt needs a new number."""

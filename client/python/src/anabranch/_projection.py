@@ -82,7 +82,7 @@ class Projection(_Projection):
         order: Order = "regional", upcast: bool = False, on_error: OnError = "stop",
         undo: Callable[[Any, list[LostEvents]], object] | None = None, give_up_after: float | None = None,
         forget: Callable[[Any, str], object] | None = None, replaces: str | None = None,
-        switch: Callable[[Any], object] | None = None, count_losers: bool = False,
+        switch: Callable[[Any], object] | None = None, count_losers: bool = False, with_truncations: bool = False,
     ) -> None:
         _check_functions(apply=apply)
         _check_optional_functions(undo=undo, forget=forget)
@@ -99,6 +99,7 @@ class Projection(_Projection):
         super().__init__(Tables(_blocking(client), rows, self._request.category, connect, reset, replaces, switch))
         selection = {
             "category": category, "types": types, "order": order, "upcast": upcast, "without_losers": not count_losers,
+            "with_truncations": with_truncations,
         }
         self._options = EventOptions(selection, apply, on_error, undo, give_up_after, forget)
 

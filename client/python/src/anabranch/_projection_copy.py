@@ -29,7 +29,7 @@ _STAND_BY = 1
 _LOCK_WITHIN = 5
 
 NO_NODE = ProjectionProblem("no node answers, or its region has no leader; retrying. See `anabranch status`")
-_DATABASE = ProjectionProblem("the database is busy or away; retrying. Check its locks, its disk and the connection")
+_DATABASE = "the database is busy or away; retrying. Check its locks, its disk and the connection"
 
 
 @dataclass(frozen=True)
@@ -49,11 +49,11 @@ class Tables:
 class Failed(Exception):
     """A function of the application has failed. This keeps its errors apart from those of the store."""
 
-    def __init__(self, error: Exception, role: str, on: str = "", event: Event | None = None) -> None:
+    def __init__(self, error: Exception, role: str, on: str = "", event: Event | None = None, remedy: str = "") -> None:
         super().__init__(error)
         self.error = error
         self.summary = f"`{role}` has failed with {type(error).__name__}" + (f" on {on}" if on else "")
-        remedy = "or set `on_error` to skip or park the event" if event else "and start the projection again"
+        remedy = remedy or ("or set `on_error` to skip or park the event" if event else "and start the projection again")
         self.problem = ProjectionProblem(f"{self.summary}; correct it, {remedy}", event)
 
     def explained(self, projection: str) -> Exception:
@@ -111,7 +111,9 @@ class Copy(ABC):
                 with Database.open(self._tables.connect, limits) as self._db:
                     return self._run_connected()
             except Interrupted as error:
-                self._monitor.show(_DATABASE, error)
+                cause = error.__cause__
+                event = cause.problem.event if isinstance(cause, Failed) else None
+                self._monitor.show(ProjectionProblem(_DATABASE, event), error)
                 self._stop.wait(_STAND_BY)
 
     def _run_connected(self) -> None:
@@ -132,6 +134,7 @@ class Copy(ABC):
         with self._db.reading():
             place = self._rows.place(self._db)
             self._monitor.dead_letters = self._rows.dead_letters(self._db)
+            self._monitor.has_gap = self._rows.has_gap(self._db)
         if place is None or (self._rows.forgets and place.forgotten is None):
             raise LookupError(f"anabranch_cursors has lost a row of {self._rows.name}; start the projection again")
         return place

@@ -141,8 +141,8 @@ class Database:
             if self._is_interrupted(error):
                 raise
             raise RuntimeError(
-                f"the projection's transaction has failed: {error}. Your functions must not hide an error of"
-                " PostgreSQL. If one of them commits, as `executescript` does, remove that and rebuild"
+                f"the projection's transaction has failed: {error}. Your functions must not roll back, or hide an error"
+                " of the database. If one of them commits, as `executescript` does, remove that and rebuild"
             ) from error
 
 

@@ -61,6 +61,7 @@ class EventCopy(Copy):
         self._options = options
         self._calls = tables.client._calls
         self._missing_since: float | None = None
+        self._failed: Failed | None = None  # last failure of `apply`
 
     def _prepare(self) -> None:
         if self._options.on_error == "park":
@@ -116,6 +117,10 @@ class EventCopy(Copy):
     def _take(self, batch: Batch, is_live: bool) -> bool:
         """Returns false if another copy has moved a cursor."""
         failures: list[Failed] = []
+        if batch.gap:
+            with self._db.transaction():
+                self._rows.note_gap(self._db)
+            self._monitor.has_gap = True
         if batch.events:
             self._monitor.behind_since = min(each.unix_ms for each in batch.events) / 1000
         is_ahead = self._advance(batch.cursor, partial(self._apply, batch.events, failures) if batch.events else None)
@@ -137,20 +142,34 @@ class EventCopy(Copy):
         if self._options.on_error == "stop":
             return self._apply_all(events)
         # A savepoint for each event is slow, so only a batch that has failed gets them.
-        if not self._db.attempt(partial(self._apply_all, events), Failed):
+        if not self._attempt(events):
             return
         for event in events:
-            if failed := self._db.attempt(partial(self._apply_all, [event]), Failed):
+            if failed := self._attempt([event]):
                 failures.append(failed)
                 if self._options.on_error == "park":
                     self._rows.park(self._db, event, failed.error)
 
+    def _attempt(self, events: list[Event]) -> Failed | None:
+        self._failed = None
+        try:
+            return self._db.attempt(partial(self._apply_all, events), Failed)
+        except RuntimeError:  # the savepoint is gone
+            if not ((failed := self._failed) and (event := failed.problem.event)):
+                raise
+        remedy = "because its error has also ended the transaction, as `OR ROLLBACK` does"
+        raise Failed(failed.error, "apply", _described(event), event, remedy)
+
     def _apply_all(self, events: list[Event]) -> None:
         for event in events:
+            self._monitor.applying = (event, time.monotonic())
             try:
                 result = self._options.apply(self._db.cursor, event)
             except Exception as error:
-                raise Failed(error, "apply", _described(event), event) from error
+                self._failed = Failed(error, "apply", _described(event), event)
+                raise self._failed from error
+            finally:
+                self._monitor.applying = None
             check_done(result)
 
     def _note(self, failures: list[Failed]) -> None:

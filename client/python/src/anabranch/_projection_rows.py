@@ -2,6 +2,7 @@
 
 The row `NAME` of anabranch_cursors has the cursor in base64, or `>NEW` once the projection NEW has replaced it. The row
 `NAME:forgotten` has the cursor in the category `$forgotten`. Every transaction locks the first row before the second.
+The row `NAME:gap` exists once retention has deleted events before they were applied.
 """
 import base64
 from dataclasses import dataclass
@@ -59,8 +60,15 @@ class Rows:
         if db.change(_OVERWRITE, self.name, "") != 1:
             raise ValueError(f"projection {self.name} was replaced by {self._successor(db)}; rebuild that one")
         db.change("UPDATE anabranch_cursors SET cursor = '' WHERE name = ?", self._second_name)
+        db.change("DELETE FROM anabranch_cursors WHERE name = ?", f"{self.name}:gap")
         if db.has_table("anabranch_dead_letters"):
             db.change("DELETE FROM anabranch_dead_letters WHERE projection = ?", self.name)
+
+    def note_gap(self, db: Database) -> None:
+        db.change(f"{_INSERT} DO NOTHING", f"{self.name}:gap", "")
+
+    def has_gap(self, db: Database) -> bool:
+        return db.text("SELECT cursor FROM anabranch_cursors WHERE name = ?", f"{self.name}:gap") is not None
 
     def move(self, db: Database, old: Place, new: Place) -> bool:
         """Returns false, and changes nothing, unless both cursors are at `old`."""

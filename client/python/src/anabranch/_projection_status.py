@@ -13,6 +13,8 @@ from .v1.workers_pb2 import WORKER_KIND_PROJECTION, ReportRequest, WorkerProblem
 
 # Time between two reports, and the longest wait for an answer.
 _REPORT_EVERY = 2
+# Time after which the status names an event that is still being applied.
+_SLOW_AFTER = 5
 
 _log = logging.getLogger("anabranch.projection")
 
@@ -45,12 +47,22 @@ class Monitor:
         self._problem: ProjectionProblem | None = None
         self.behind_since: float | None = None  # Unix time of the oldest event that waits
         self.dead_letters = 0
+        self.has_gap = False
+        self.applying: tuple[Event, float] | None = None  # event within `apply`, and the monotonic time of the call
 
     def status(self) -> ProjectionStatus:
         since = self.behind_since
         # A node's clock may be ahead, but 0 means that nothing waits.
         lag = 0 if since is None else max(time.time() - since, 0.001)
-        return ProjectionStatus(lag, self._problem, self.dead_letters)
+        problem = self._problem
+        if (applying := self.applying) and time.monotonic() - applying[1] >= _SLOW_AFTER:
+            problem = ProjectionProblem(f"`apply` has not returned for {_SLOW_AFTER} s", applying[0])
+        if self.has_gap and not problem:
+            problem = ProjectionProblem(
+                "retention has deleted events before they were applied; rebuild the projection, or delete its row"
+                f" {self._name}:gap in anabranch_cursors"
+            )
+        return ProjectionStatus(lag, problem, self.dead_letters)
 
     def log(self, text: str) -> None:
         _log.warning("projection %s: %s", self._name, text)

@@ -208,6 +208,8 @@ class Batch:
     """With `with_health`: regions whose events do not arrive."""
     problem: str = ""
     """With `with_health`: reason why no node or no leader answers."""
+    gap: str = ""
+    """A stream in which retention has deleted events before this subscription got them."""
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,8 @@ import java.util.Optional;
  * @param region the client's name for the region that sent the batch
  * @param cutOffFrom with {@link Read#withHealth}, the regions whose events do not arrive
  * @param problem with {@link Read#withHealth}, the reason why no node or no leader answers
+ * @param gap a stream in which retention has deleted events before this subscription got them
  */
 public record Batch(
         List<Event> events, ByteString cursor, boolean caughtUp, List<String> blockedBy, String region,
-        List<String> cutOffFrom, Optional<String> problem) {}
+        List<String> cutOffFrom, Optional<String> problem, Optional<String> gap) {}

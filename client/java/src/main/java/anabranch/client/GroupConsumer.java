@@ -44,6 +44,7 @@ public final class GroupConsumer implements AutoCloseable {
     /** Outcomes that wait for the call in progress. It is null while there is no such call. */
     private List<Settlement> unsent;
     private boolean isStopping;
+    private boolean hasGap;
     private Throwable error;
     private boolean isErrorThrown;
 
@@ -154,6 +155,10 @@ public final class GroupConsumer implements AutoCloseable {
         }
     }
 
+    private void log(String text) {
+        System.getLogger("anabranch").log(System.Logger.Level.WARNING, "group " + group + ": " + text);
+    }
+
     private int credits() {
         return isStopping ? 0 : atOnce - held.size();
     }
@@ -164,12 +169,17 @@ public final class GroupConsumer implements AutoCloseable {
 
     private List<anabranch.v1.Delivery> fetch() {
         try {
-            return repeat(GroupsGrpc.getFetchMethod(), token -> {
+            FetchResponse answer = repeat(GroupsGrpc.getFetchMethod(), token -> {
                 synchronized (lock) {
                     return fetch.setNumber(fetch.getNumber() + 1).clearHeld().addAllHeld(held)
                             .setCredits(credits()).setAtOnce(credits() == 0).setSessionToken(token).build();
                 }
-            }, FetchResponse::getSessionToken, this::hasEnded).getDeliveriesList();
+            }, FetchResponse::getSessionToken, this::hasEnded);
+            if (!answer.getGap().isEmpty() && !hasGap) {
+                log("retention has deleted events of " + answer.getGap() + " before they were handled");
+            }
+            hasGap = !answer.getGap().isEmpty();
+            return answer.getDeliveriesList();
         } catch (GroupRefusedException refused) {
             if (refused.why() != Refusal.Group.Why.FULL) {
                 throw refused;
@@ -221,8 +231,13 @@ public final class GroupConsumer implements AutoCloseable {
         while (!batch.isEmpty()) {
             // This has no effect if a time-out or an append with `done` has ended the attempt.
             var request = SettleRequest.newBuilder().setGroup(group).addAllSettlements(batch);
-            guarded(() -> repeat(GroupsGrpc.getSettleMethod(), token -> request.setSessionToken(token).build(),
-                    SettleResponse::getSessionToken, () -> isStopping));
+            guarded(() -> {
+                SettleResponse answer = repeat(GroupsGrpc.getSettleMethod(),
+                        token -> request.setSessionToken(token).build(), SettleResponse::getSessionToken, () -> isStopping);
+                if (answer.getRefusedList().stream().anyMatch(each -> each.getWhy() == Refusal.Group.Why.NOT_OWNER)) {
+                    log("a handler has ended too late, so its event comes again");
+                }
+            });
             synchronized (lock) {
                 free(batch.stream().map(Settlement::getReceipt).toList());
                 batch = unsent;

@@ -42,7 +42,7 @@ public final class GroupOptions {
         return with(settings().setTimeoutMs(Times.wireMillis(time)));
     }
 
-    /** Sets the number of failed attempts after which an event is parked. The default is 10. */
+    /** Sets the number of failed attempts after which an event is parked. By default, there is no limit. */
     public GroupOptions attempts(int attempts) {
         return with(settings().setAttempts(attempts));
     }

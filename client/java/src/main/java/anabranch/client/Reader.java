@@ -117,8 +117,12 @@ final class Reader {
             request.setMaxEvents(request.getMaxEvents() - events.size());
             hasEnded |= request.getMaxEvents() == 0;
         }
+        Optional<String> gap = Optional.of(frame.getGap()).filter(it -> !it.isEmpty());
+        gap.ifPresent(stream -> System.getLogger("anabranch").log(System.Logger.Level.WARNING,
+                "retention has deleted events of {0} before they were read", stream));
         return new Batch(events, cursor, frame.hasCaughtUp(), frame.getHeartbeat().getBlockedByList(),
-                attempts.region.name, health.cutOffFrom(), Optional.of(health.problem()).filter(it -> !it.isEmpty()));
+                attempts.region.name, health.cutOffFrom(), Optional.of(health.problem()).filter(it -> !it.isEmpty()),
+                gap);
     }
 
     private static boolean isBackwards(ReadRequest.Builder request) {
