@@ -79,6 +79,39 @@ def an_error_names_its_event_and_can_be_skipped_or_parked(bench: Bench, kind: st
     assert tables.ask("SELECT * FROM anabranch_dead_letters") == []
 
 
+def whatever_sticks_names_its_event(bench: Bench, kind: str) -> None:
+    troubles = {"AlwaysLocked": "the database is busy"}
+    troubles |= {"RollsBack": "ended the transaction"} if kind == "sqlite" else {"Hangs": "has not returned"}
+    for type, words in troubles.items():
+        bench.append("stuck", type=type)
+        model = bench.model(bench.tables(kind), type.lower(), types=[type], on_error="park").started()
+        model.shows(words)
+        assert model.do("status")["stream"] == f"{bench.category}-{type}"
+        eventually("the event is reported", lambda: (seen := bench.reported(model)) and seen.problem.type == type)  # noqa: B023
+        if type == "AlwaysLocked":
+            model.do("stop")
+
+
+def a_gap_is_shown_until_a_rebuild_and_truncations_are_applied(bench: Bench, kind: str) -> None:
+    absent, current = (bench.model(bench.tables(kind), name, with_truncations=name == "current").started() for name in ["absent", "current"])
+    bench.append("one")
+    absent.has("one")
+    absent.do("stop")
+    for note in ["two", "three"]:
+        bench.append(note)
+    current.has("one", "two", "three")
+    bench.must("retention", "set", "--category", bench.category, "--max-events=1")
+    current.has("one", "two", "three", "before 2")
+    current.is_well()
+    for _ in range(2):
+        absent.started().has("one", "three")
+        absent.shows("retention has deleted events")
+        absent.do("stop")
+    absent.do("rebuild")
+    absent.started().has("three")
+    absent.is_well()
+
+
 def a_busy_database_is_shown_and_retried(bench: Bench, kind: str) -> None:
     tables = bench.tables(kind)
     model = bench.model(tables, "a", on_error="skip").started()
@@ -277,6 +310,8 @@ def lost_events(bench: Bench, kind: str) -> Iterator[tuple[str, str]]:
 
 CHECKS: list[tuple[Callable[[Bench, str], None], list[str]]] = [
     (slow_functions_get_more_time, ["postgres"]),
+    (whatever_sticks_names_its_event, KINDS),
+    (a_gap_is_shown_until_a_rebuild_and_truncations_are_applied, KINDS),
     (a_busy_database_is_shown_and_retried, KINDS),
     (a_frozen_copy_is_replaced, ["postgres"]),
     (an_error_names_its_event_and_can_be_skipped_or_parked, KINDS),

@@ -30,9 +30,11 @@ function model({ name, category, types, replaces, ...options }) {
   const trouble = (db, { type }, note) => {
     if (type === "Bad") throw new ZeroDivisionError(`${note} isn't 100%? \0`);
     if (type === "BadSql") return execute(db, "SELECT * FROM nowhere");
+    if (type === "RollsBack") return execute(db, "INSERT OR ROLLBACK INTO anabranch_cursors SELECT * FROM anabranch_cursors");
+    if (type === "Hangs") return sleep(600_000);
     if (type === "Slow") return sleep(3500);
     if (type === "Freezing" && options.freezes) process.kill(process.pid, "SIGSTOP");
-    if (type !== "Locked" || hasMetLock) return;
+    if (type !== "AlwaysLocked" && (type !== "Locked" || hasMetLock)) return;
     hasMetLock = true;
     return db.query ? db.query("DO $$ BEGIN RAISE deadlock_detected; END $$") : new Sqlite(db.name, { timeout: 0 }).exec("BEGIN IMMEDIATE");
   };
@@ -50,6 +52,9 @@ function model({ name, category, types, replaces, ...options }) {
         options.reset_takes && sleep(options.reset_takes * 1000)),
   };
   const apply = (db, each) => {
+    if (each.type === "$truncated") {
+      return execute(db, each.json().streams.map(({ before }) => `INSERT INTO ${name} (note) VALUES ('before ${before}')`).join(";"));
+    }
     const note = each.isForgotten ? "(forgotten)" : each.json();
     const values = `'${note}', '${each.metadata.$subject}', '${each.region}', ${each.dot.seq}`;
     return execute(db, `INSERT INTO ${name} VALUES (${values})`, () => trouble(db, each, note));
@@ -61,7 +66,8 @@ function model({ name, category, types, replaces, ...options }) {
   const giveUpAfterMs = options.give_up_after && options.give_up_after * 1000;
   const projection = options.aggregates
     ? new AggregateProjection(client, name, { ...common, apply: applyAggregate })
-    : new Projection(client, name, { ...common, apply, types, onError: options.on_error, giveUpAfterMs, countLosers: options.count_losers });
+    : new Projection(client, name, { ...common, apply, types, onError: options.on_error, giveUpAfterMs, countLosers: options.count_losers,
+      withTruncations: options.with_truncations });
   let stop, running;
   return {
     new() {},

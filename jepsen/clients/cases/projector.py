@@ -36,7 +36,8 @@ class Model:
 
     def __init__(self, name: str, **options: Any) -> None:
         self.name, self.options, self.has_met_lock = name, options, False
-        chosen = {key: options[key] for key in ("category", "types", "on_error", "give_up_after", "replaces", "count_losers") if key in options}
+        chosen = {key: options[key] for key in ("category", "types", "on_error", "give_up_after", "replaces", "count_losers", "with_truncations")
+                  if key in options}
         chosen |= {role: getattr(self, role) for role in options.get("with", [])}
         kind, apply = (AggregateProjection, self.apply_aggregate) if options.get("aggregates") else (Projection, self.apply)
         self.projection = kind(client, name, connect=connector(options), reset=self.reset, apply=apply, **chosen)
@@ -47,17 +48,25 @@ class Model:
         db.execute(f"DELETE FROM {self.name}")
 
     def apply(self, db: Any, event: Event) -> None:
+        if event.type == "$truncated":
+            for each in event.json()["streams"]:
+                db.execute(f"INSERT INTO {self.name} (note) VALUES ('before {each['before']}')")
+            return
         note = "(forgotten)" if event.is_forgotten else event.json()
         db.execute(f"INSERT INTO {self.name} VALUES ('{note}', '{event.metadata.get('$subject')}', '{event.region}', {event.dot.seq})")
         if event.type == "Bad":
             raise ZeroDivisionError(f"{note} isn't 100%? \0")
         if event.type == "BadSql":
             db.execute("SELECT * FROM nowhere")
+        if event.type == "RollsBack":
+            db.execute("INSERT OR ROLLBACK INTO anabranch_cursors SELECT * FROM anabranch_cursors")
+        if event.type == "Hangs":
+            time.sleep(600)
         if event.type == "Slow":
             time.sleep(3.5)
         if event.type == "Freezing" and self.options.get("freezes"):
             os.kill(os.getpid(), signal.SIGSTOP)
-        if event.type == "Locked" and not self.has_met_lock:
+        if event.type == "AlwaysLocked" or (event.type == "Locked" and not self.has_met_lock):
             self.has_met_lock = True
             self.meet_lock(db)
 

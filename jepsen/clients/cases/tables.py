@@ -9,11 +9,14 @@ import json
 import os
 import random
 import re
+import select
 import shutil
 import signal
+import socket
 import sqlite3
 import subprocess
 import sys
+import threading
 import time
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -163,6 +166,8 @@ class Drill:
         self.fail_over()
         self.changes()
         self.odd_values()
+        self.indexes()
+        self.silent_host()
 
     def refusals(self):
         assert "there is no definition" in self.refusal("order")
@@ -245,10 +250,55 @@ class Drill:
         assert "belongs to the category budget; choose another table" in self.refusal("order", "--table=budget")
         self.sync("eu", "order")
         wanted = "order-1|\norder-3|ü\"}\norder-o'neil\\|0.12345678901234567890123\n"
-        select = 'SELECT stream, value->>\'r\' FROM "order" ORDER BY 1'
-        eventually("one bad value stops only its row", lambda: self.database.ask("eu", select) == wanted)
+        query = 'SELECT stream, value->>\'r\' FROM "order" ORDER BY 1'
+        eventually("one bad value stops only its row", lambda: self.database.ask("eu", query) == wanted)
         assert "order-1: its value is NULL" in Path("sync.log").read_text()
+        eventually("the blank row is counted", lambda: self.worker("order").get("parked") == 1)
         print("ok  a value that jsonb refuses stops only its row")
+
+    def worker(self, table):
+        workers = map(json.loads, self.store.must("eu", "workers", "--json").splitlines())
+        return next((each for each in workers if each["name"] == f"aggregates.{table}"), {})
+
+    def indexes(self):
+        self.store.must("eu", "delete", "order-3")
+        self.store.must("eu", "aggregate", "do", "order-o'neil\\", "r = 7")
+        copy = self.sync("eu", "order", "--table=indexed")
+        rows = {"order-1": None, "order-o'neil\\": {"r": 7}}
+        eventually("the table is filled", lambda: self.database.rows("eu", "indexed") == rows)
+        assert self.database.ask("eu", "CREATE INDEX whole ON indexed (((value->>'r')::bigint))")
+        self.store.must("eu", "aggregate", "do", "order-o'neil\\", "r = 7.5")
+        assert copy.wait(SOON) != 0 and self.database.rows("eu", "indexed") == rows
+        assert "its indexes: whole" in self.worker("indexed")["problem"]["reason"]
+        print("ok  an index that refuses a value is named, and blanks no row")
+
+    def silent_host(self):
+        """The first host is a proxy. It records what it passes on, and then stalls."""
+        sent, stalls = bytearray(), threading.Event()
+        proxy = self.stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+
+        def serve():
+            with proxy.accept()[0] as near, socket.create_connection(("localhost", self.database.port)) as far:
+                while ready := select.select([near, far], [], [])[0]:
+                    if stalls.is_set():
+                        # The server ends the open transaction, as a promoted replica has none.
+                        far.close()
+                        return time.sleep(600)
+                    data = ready[0].recv(65536)
+                    (far if ready[0] is near else near).sendall(data)
+                    sent.extend(data if ready[0] is near else b"")
+            return None
+
+        threading.Thread(target=serve, daemon=True).start()
+        hosts = f"127.0.0.1:{proxy.getsockname()[1]},localhost:{self.database.port}"
+        url = f"postgres://shop:secret@{hosts}/eu?sslmode=disable&connect_timeout=2"
+        self.sync("eu", "order", "--table=moved", "--database", url)
+        eventually("the table is filled", lambda: self.database.rows("eu", "moved"))
+        assert b"SET LOCAL idle" in sent and b"SET idle" not in sent
+        stalls.set()
+        self.store.must("eu", "aggregate", "do", "order-4", "r = 4")
+        eventually("the second host gets the row", lambda: "order-4" in self.database.rows("eu", "moved"))
+        print("ok  a silent host is left, and no setting outlives a transaction")
 
 
 def main(port, project, part=None):

@@ -177,7 +177,7 @@ class Drill:
 
     def freeze(self) -> None:
         region = self.dice.choice(REGIONS)
-        for trouble in (troubles.poison, troubles.limit):
+        for trouble in (troubles.poison, troubles.limit, troubles.outage, troubles.retype):
             self.troubles.begin(self.world.others(region)[0], trouble)
         self.outage("freeze", region, 8)
         self.world.thaw(region)

@@ -18,7 +18,7 @@ from threading import Event as Flag
 from typing import Any
 
 import psycopg
-from anabranch import Client, Delivery, Event, Login, LostEvents, Projection, Tls, event
+from anabranch import Client, Delivery, Event, Login, LostEvents, Projection, RetryAfter, Tls, event
 from webhooks import SECRET, command, serve
 from world import PASSWORD, USER, World, eventually
 
@@ -163,6 +163,55 @@ def limit(scene: Scene) -> float:
     scene.shows("webhook", "limit", blames("limit-ada", "429"))
     limited.clear()
     eventually("the limited customer is served", lambda: "ada" in posted)
+    return pause
+
+
+def outage(scene: Scene) -> float:
+    """The handler of one stream is down for 30 attempts. The other streams go on, and its own events stay in order."""
+    handled: set[str] = set()
+    plans: list[str] = []
+    mended = Flag()
+
+    def handle(delivery: Delivery) -> None:
+        if user_of(delivery.event) == "ada":
+            if delivery.event.type == "Activated" and not (mended.is_set() and delivery.attempt > 30):
+                raise RetryAfter(0.1, "its database is down")
+            plans.append(delivery.event.type)
+        handled.add(user_of(delivery.event))
+
+    scene.client.create_group("outage", category="outage")
+    scene.background(lambda stop: scene.client.consume("outage", handle, stop))
+    scene.client.append([event("outage-ada", each, {"user": "ada"}) for each in ["Activated", "Cancelled"]])
+    pause = scene.pause_of_group(handled)
+    scene.shows("group", "outage", blames("outage-ada", "is down"))
+    mended.set()
+    eventually("the plan is cancelled", lambda: "Cancelled" in plans)
+    assert plans[0] == "Activated", plans
+    return pause
+
+
+def retype(scene: Scene) -> float:
+    """Writers change to a new type before a group has it. The group says so, and an update brings the missed events."""
+    handled: set[str] = set()
+    written: set[str] = set()
+
+    def keep_writing(stop: Flag) -> None:
+        while not stop.wait(0.05):
+            user = f"u{len(written)}"
+            scene.client.append([event(f"retype-{user}", "PlacedV2" if len(written) % 2 else "Placed", {"user": user})])
+            written.add(user)
+
+    scene.client.create_group("retype", category="retype", types=["Placed"])
+    scene.background(lambda stop: scene.client.consume("retype", lambda each: handled.add(user_of(each.event)), stop))
+    scene.background(keep_writing)
+    Path("retype.json").write_text(json.dumps({"upcasters": {"Placed": {"to": "PlacedV2"}}}))
+    scene.world.insist(scene.region, "schemas", "set", "retype", "retype.json")
+    scene.shows("group", "retype", blames("", "--add-type PlacedV2"))
+    eventually("an event of the new type is passed", lambda: "u2" in handled)
+    scene.world.insist(scene.region, "groups", "update", "retype", "--add-type", "PlacedV2", "--passed", "deliver")
+    pause = scene.pause_of_group(handled)
+    so_far = set(written)
+    eventually("every event is handled", lambda: so_far <= handled)
     return pause
 
 
