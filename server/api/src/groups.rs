@@ -594,7 +594,9 @@ fn describe(
             .lag_ms
             .max(lag.oldest.map_or(0, |oldest| unix_ms.saturating_sub(oldest.unix_ms())));
         answer.lag_is_partial |= lag.is_partial;
-        cursor.context.merge(&group.skip(&Context::new()));
+        // What the group has handled under a former filter is not in its progress.
+        let is_changed = !group.former().is_empty();
+        cursor.context.merge(&if is_changed { lag.settled } else { group.skip(&Context::new()) });
     }
     let after = asked.parked_after.clone().map(Dot::try_from).transpose()?;
     let mut parked: Vec<_> = copies.iter().flat_map(Group::parked).collect();

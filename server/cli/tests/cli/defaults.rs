@@ -138,8 +138,7 @@ async fn every_reader_gets_one_copy_of_an_event_that_two_regions_have_stored() {
     }
 
     for region in [&eu, &us] {
-        let channel = tonic::transport::Channel::from_shared(region.endpoint.clone()).unwrap();
-        let mut kurrent = crate::kurrentdb::Kurrent::over(channel.connect_lazy());
+        let mut kurrent = crate::kurrentdb::Kurrent::of(region);
         assert_eq!(kurrent.read("pay-1").await.unwrap().len(), 2);
     }
 

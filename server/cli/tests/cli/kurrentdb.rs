@@ -50,7 +50,7 @@ impl Kurrent {
         Self(StreamsClient::new(channel))
     }
 
-    fn of(region: &Region) -> Self {
+    pub fn of(region: &Region) -> Self {
         Self::over(Channel::new(
             Endpoint::from_shared(region.endpoint.clone()).unwrap().connect_lazy(),
             Login::default(),

@@ -7,7 +7,7 @@ pub use search::{Scanned, Search};
 use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::groups::Group;
-use anabranch_core::{Context, Dot, EventRef, Region, RegionName, RequestRef, Stamp};
+use anabranch_core::{Context, Dot, EventRef, Region, RegionName, RequestRef, Seq, Stamp};
 use anabranch_log::store::{BundleRef, BundleSlice, PlacedEvent, Store, StoreError};
 
 use super::place::{Snapshot, cut_at, first_at_time};
@@ -126,6 +126,8 @@ pub struct Lag {
     pub oldest: Option<Stamp>,
     /// True if the count stopped before the end of the log.
     pub is_partial: bool,
+    /// Events before the first one of each origin that the group has yet to pass.
+    pub settled: Context,
 }
 
 impl Lag {
@@ -148,6 +150,7 @@ impl Lag {
             others.map(|(origin, seq)| (origin.clone(), seq)).collect()
         });
         let search = Search::of(view, group)?;
+        let (mut first_open, mut is_end) = (BTreeMap::new(), false);
         for _ in 0..steps {
             let step = search.scan(view, group.skip(&read), |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
@@ -158,19 +161,24 @@ impl Lag {
                         || group.has_passed_twin(region.twins(), &dot)
                 };
                 if counts(&dot.origin.region) && !group.has_passed(&dot) && !view.region(is_copy) {
+                    first_open.entry(dot.origin.clone()).or_insert(dot.seq);
                     lag.events += 1;
                     lag.withheld += u64::from(event.is_withheld());
                     lag.bytes += event.encoded.len() as u64;
                     lag.oldest = lag.oldest.into_iter().chain([bundle.stamp()]).min();
                 }
             })?;
-            if step.is_end {
-                return Ok(lag);
+            (read, is_end) = (step.read, step.is_end);
+            if is_end {
+                break;
             }
-            read = step.read;
         }
+        let settled = read.iter().map(|(origin, seq)| {
+            (origin.clone(), first_open.get(origin).map_or(seq, |open| Seq(open.0 - 1)))
+        });
         // Until the group has passed the rest, that is work too.
-        Ok(Self { is_partial: true, events: lag.events.max(1), ..lag })
+        let events = lag.events.max(u64::from(!is_end));
+        Ok(Self { is_partial: !is_end, events, settled: settled.collect(), ..lag })
     }
 }
 

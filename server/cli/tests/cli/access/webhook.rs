@@ -134,7 +134,7 @@ async fn two_regions_with_a_group() -> (TempDir, [Node; 2]) {
     eventually("the group is created", || {
         eu.run("groups create hook --category order --ack-timeout 10").status.success()
     });
-    let _ = group(&eu, 10).await;
+    let _ = eu.user("hook", &["consume order"]).await;
     (dir, [eu, us])
 }
 

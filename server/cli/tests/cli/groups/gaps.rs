@@ -90,7 +90,7 @@ async fn a_subscriber_of_all_streams_does_not_get_its_own_saves() {
     let client = client("eu", &eu);
     client.append("order-1", event("Placed")).await.unwrap();
     let mut subscription = client.subscribe_all().start();
-    subscription.next_event().await.unwrap().unwrap();
+    while subscription.next_event().await.unwrap().unwrap().kind != "Placed" {}
     client.save("place", &subscription.cursor().unwrap()).await.unwrap();
     client.append("order-1", event("Paid")).await.unwrap();
     assert_eq!(subscription.next_event().await.unwrap().unwrap().kind, "Paid");
