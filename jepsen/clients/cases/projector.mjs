@@ -53,7 +53,7 @@ function model({ name, category, types, replaces, ...options }) {
   };
   const apply = (db, each) => {
     if (each.type === "$truncated") {
-      return execute(db, each.json().streams.map(({ before }) => `INSERT INTO ${name} (note) VALUES ('before ${before}')`).join(";"));
+      return execute(db, each.json().streams.map(({ before }) => `INSERT INTO ${name} (note) SELECT 'before ${before}' EXCEPT SELECT note FROM ${name}`).join(";"));
     }
     const note = each.isForgotten ? "(forgotten)" : each.json();
     const values = `'${note}', '${each.metadata.$subject}', '${each.region}', ${each.dot.seq}`;

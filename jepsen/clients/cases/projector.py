@@ -50,7 +50,8 @@ class Model:
     def apply(self, db: Any, event: Event) -> None:
         if event.type == "$truncated":
             for each in event.json()["streams"]:
-                db.execute(f"INSERT INTO {self.name} (note) VALUES ('before {each['before']}')")
+                # Each region may record the same deletion.
+                db.execute(f"INSERT INTO {self.name} (note) SELECT 'before {each['before']}' EXCEPT SELECT note FROM {self.name}")
             return
         note = "(forgotten)" if event.is_forgotten else event.json()
         db.execute(f"INSERT INTO {self.name} VALUES ('{note}', '{event.metadata.get('$subject')}', '{event.region}', {event.dot.seq})")
