@@ -1,5 +1,6 @@
 //! The service `anabranch.v1.Groups`: what operators ask for. [`super::consume`] has the calls of members.
 
+mod describe;
 mod history;
 mod shards;
 mod update;
@@ -15,8 +16,7 @@ use anabranch_core::groups::{
     self, Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, UNLIMITED, Why,
 };
 use anabranch_core::region::Region;
-use anabranch_core::{Context, Cursor, Dot, Event, ReadOrder, Refusal, RegionName, SessionToken};
-use anabranch_engine::gateway::cursors::stamped;
+use anabranch_core::{Context, Cursor, Dot, Event, Refusal, RegionName, SessionToken};
 use anabranch_engine::gateway::validate::{at_most, check_group};
 use anabranch_engine::gateway::{Append, AppendError, Attempt, Call, Failed, Pass, wire};
 use anabranch_engine::shard::{Shard, group_place};
@@ -26,10 +26,11 @@ use anabranch_proto::v1::change_group_request::{Change as Asked, Parked};
 use anabranch_proto::v1::group_start::From;
 use anabranch_proto::v1::groups_server::Groups;
 use anabranch_views::read::Target;
-use anabranch_views::read::groups::{Lag, before_time, by_dots};
+use anabranch_views::read::groups::before_time;
 use bytes::Bytes;
 use tonic::{Request, Response, Status};
 
+use self::describe::{add_to, describe, summary};
 use super::Api;
 use super::append::within;
 use super::classes::region as region_name;
@@ -44,8 +45,6 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const EARLIEST_MS: u64 = 100_000_000_000;
 /// Longest wait for a record that another node has written.
 const ARRIVAL_MS: u32 = 500;
-/// Most failing events in a description.
-const FAILING_SHOWN: usize = 100;
 /// Steps through the log in which a lag is counted: about 100,000 events.
 pub(super) const LAG_STEPS: usize = 50;
 
@@ -557,87 +556,6 @@ fn record_for(
         Asked::AcceptGap(_) => group.changed(Change::AcceptGap),
         Asked::Update(_) => unreachable!("an update takes another way"),
     }))
-}
-
-fn summary(name: &str, group: &Group) -> v1::GroupSummary {
-    v1::GroupSummary {
-        group: name.to_owned(),
-        settings: Some(group.settings().clone().into()),
-        home: group.home().region.to_string(),
-        parked: group.parked().count() as u64,
-        paused: group.settings().is_paused,
-        gap: group.gap().unwrap_or_default().to_owned(),
-    }
-}
-
-/// Adds the part of a group that is in a further shard.
-fn add_to(summary: &mut v1::GroupSummary, part: &Group) {
-    summary.parked += part.parked().count() as u64;
-    part.gap().iter().for_each(|stream| summary.gap = (*stream).to_owned());
-}
-
-fn describe(
-    shards: &[Shard],
-    asked: &v1::DescribeGroupRequest,
-    unix_ms: u64,
-) -> Result<v1::DescribeGroupResponse, Status> {
-    let copy = |shard: &Shard| shard.state().region(|region| named(region, &asked.group).cloned());
-    let copies = shards.iter().map(copy).collect::<Result<Vec<_>, _>>()?;
-    let mut answer = v1::DescribeGroupResponse::default();
-    let mut cursor = Cursor::start(ReadOrder::Regional);
-    for (shard, group) in shards.iter().zip(&copies) {
-        let lag =
-            Lag::of(&**shard.state(), group, LAG_STEPS).map_err(|error| of_read(error.into()))?;
-        answer.lag_events += lag.events;
-        answer.lag_bytes += lag.bytes;
-        answer.lag_ms = answer
-            .lag_ms
-            .max(lag.oldest.map_or(0, |oldest| unix_ms.saturating_sub(oldest.unix_ms())));
-        answer.lag_is_partial |= lag.is_partial;
-        // What the group has handled under a former filter is not in its progress.
-        let is_changed = !group.former().is_empty();
-        cursor.context.merge(&if is_changed { lag.settled } else { group.skip(&Context::new()) });
-    }
-    let after = asked.parked_after.clone().map(Dot::try_from).transpose()?;
-    let mut parked: Vec<_> = copies.iter().flat_map(Group::parked).collect();
-    let summary = answer.summary.insert(summary(&asked.group, &copies[0]));
-    copies[1..].iter().for_each(|part| add_to(summary, part));
-    parked.retain(|(dot, _)| Some(*dot) > after.as_ref());
-    parked.sort_unstable_by_key(|(dot, _)| *dot);
-    parked.truncate(page_size(asked.parked_limit)?);
-    let failing: Vec<_> = copies.iter().flat_map(Group::failing).take(FAILING_SHOWN).collect();
-    let mut names = BTreeMap::new();
-    for shard in shards {
-        let dots = parked.iter().chain(&failing).map(|(dot, _)| (*dot).clone());
-        let dots = dots.filter(|dot| dot.origin.shard == shard.id()).collect();
-        let found = by_dots(shard.state().store(), dots, |one| {
-            (one.event.stream.to_string(), one.event.kind.to_string())
-        });
-        names.extend(found.map_err(|error| of_read(error.into()))?);
-    }
-    let mut shown = |(dot, failed): (&Dot, &groups::Failed)| {
-        let (stream, r#type) = names
-            .remove(dot)
-            .filter(|(stream, _)| copies[0].settings().has(stream))
-            .unwrap_or_default();
-        v1::ParkedEvent {
-            dot: Some(dot.into()),
-            stream,
-            r#type,
-            reason: failed.reason.clone(),
-            attempts: failed.attempts,
-            unix_ms: failed.stamp.unix_ms(),
-            delay_ms: super::refusal::short_ms(failed.delay),
-        }
-    };
-    Ok(v1::DescribeGroupResponse {
-        cursor: stamped(cursor, shards)
-            .with_scope(super::scope::of_group(copies[0].settings()))
-            .encode(),
-        parked: parked.into_iter().map(&mut shown).collect(),
-        failing: failing.into_iter().map(shown).collect(),
-        ..answer
-    })
 }
 
 /// Returns a token of what a caller has seen, and of the creation and the changes of a group.

@@ -20,7 +20,8 @@ use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1::group_start::From;
 use anabranch_proto::v1::{GroupStart, SavepointRequest, SavepointResponse};
-use anabranch_views::read::Target;
+use anabranch_views::read::{Filter, Gaps, Target};
+use anabranch_views::schemas::Lineage;
 use tonic::{Request, Status};
 
 use super::Api;
@@ -178,6 +179,7 @@ impl Api {
         self.await_session_in_all(SessionToken { context: cursor.context.given() }.encode())
             .await?;
         let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
+        check_no_gap(pass, &shards, group, settings, &cursor.context).await?;
         let wanted = Selection::of(group, settings);
         let fits = pass.account.long_work(move |_| {
             for shard in &shards {
@@ -201,6 +203,33 @@ impl Api {
         );
         Err(refusal_status(Refusal::NotNow(Invalid::new("savepoint", problem, 0, 0))))
     }
+}
+
+/// Refuses a place after which retention has deleted an event for the group.
+async fn check_no_gap(
+    pass: &Pass,
+    shards: &[Shard],
+    group: &str,
+    settings: &Settings,
+    place: &Context,
+) -> Result<(), Status> {
+    let (shards, settings, place) = (shards.to_vec(), settings.clone(), place.clone());
+    let found = pass.account.long_work(move |_| {
+        let Settings { category, types, stream_prefixes, .. } = settings;
+        let types = Lineage::of(&**shards[0].state(), &category)?.with_older(&types);
+        let filter = Filter { types, stream_prefixes, ..Filter::default() };
+        let target = if category.is_empty() { Target::All } else { Target::Category(category) };
+        let gap = |shard: &Shard| {
+            Gaps::default().of_read(&**shard.state(), (&target, &filter), &place).transpose()
+        };
+        // An empty place is the start.
+        shards.iter().filter(|_| !place.is_empty()).find_map(gap).transpose()
+    });
+    let Some(stream) = found.await.map_err(|error| of_read(error.into()))? else { return Ok(()) };
+    let problem = format!(
+        "is older than what retention keeps of {stream}; let group {group} begin at the start, at a time, or at a later place"
+    );
+    Err(refusal_status(Refusal::NotNow(Invalid::new("savepoint", problem, 0, 0))))
 }
 
 /// Returns false if there are savepoints at `cut`, and each has passed over a wanted event.

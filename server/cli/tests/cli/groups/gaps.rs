@@ -4,7 +4,7 @@ use anabranch_client::{Filter, From, Message};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::lifecycle::at;
+use crate::lifecycle::{at, refused};
 
 #[tokio::test]
 async fn only_the_readers_that_retention_has_overtaken_have_a_gap() {
@@ -14,11 +14,14 @@ async fn only_the_readers_that_retention_has_overtaken_have_a_gap() {
         at(&eu, &format!("groups create {group} --category sensor"));
     }
     client.append("sensor-1", event("Measured")).await.unwrap();
+    at(&eu, "groups consume current --limit 1");
+    at(&eu, "groups savepoint current early");
     let alarms = || client.read_category("sensor").filter(Filter::new().types(["Alarm"]));
     let (_, of_alarms) = alarms().collect_with_cursor().await.unwrap();
     let (_, early) = client.read_category("sensor").collect_with_cursor().await.unwrap();
     client.append("sensor-1", vec![event("Measured"); 9]).await.unwrap();
-    at(&eu, "groups consume current --limit 10");
+    at(&eu, "groups consume current --limit 9");
+    at(&eu, "groups savepoint current late");
     let (_, late) = client.read_category("sensor").collect_with_cursor().await.unwrap();
     at(&eu, "retention set --category sensor --max-events 2");
     eventually("the gap is shown", || at(&eu, "workers").contains("groups accept-gap absent"));
@@ -34,6 +37,15 @@ async fn only_the_readers_that_retention_has_overtaken_have_a_gap() {
     at(&eu, "groups create newcomer --category sensor");
     at(&eu, "groups consume newcomer --limit 2");
     assert!(!at(&eu, "workers").contains("retention"));
+
+    for begin in ["reset current", "create copy --category sensor --from"] {
+        refused(
+            &eu,
+            &format!("groups {begin} savepoint:early"),
+            "what retention keeps of sensor-1",
+        );
+        at(&eu, &format!("groups {begin} savepoint:late"));
+    }
 
     let (_, after) = client.read_category("sensor").limit(1).collect_with_cursor().await.unwrap();
     let all = || client.read_category("sensor");
