@@ -153,7 +153,7 @@ static ALL: [Workload; 19] = [
     Workload {
         clients: Some(workers::clients),
         has_rested: |reports, _| reports.workers.busy.is_empty(),
-        ..Workload::of(Feature::Workers, &[checks::workers::TASKS])
+        ..Workload::of(Feature::Workers, &[checks::workers::TASKS, "$group-tasks-of-"])
     },
     Workload { clients: Some(backups::clients), ..Workload::of(Feature::Backups, &[]) },
     Workload {
