@@ -32,7 +32,8 @@ async fn the_guide_is_true_and_rules_delete_by_themselves() {
         at(&eu, "read --stream sensor-1").lines().count() == 100
     });
     eventually("the tick goes", || !at(&eu, "read --category tick").contains("Ticked"));
-    let refused = client.group("clock").reset(anabranch_client::From::Time(1)).await.unwrap_err();
+    let in_2001 = anabranch_client::From::Time(1_000_000_000_000);
+    let refused = client.group("clock").reset(in_2001).await.unwrap_err();
     assert!(refused.to_string().contains("older than what category tick keeps"), "{refused}");
 }
 
