@@ -167,7 +167,7 @@ pub fn identity(
 
 /// Returns true if the payload of events of this type is a list of operations.
 pub fn has_operations(kind: &str) -> bool {
-    kind == EVENT_TYPE || kind == crate::rights::EVENT_TYPE
+    kind == EVENT_TYPE || kind == RIGHTS_TYPE
 }
 
 /// Reason why a statement or operation of an event was left out. It is the same in every region.
