@@ -360,16 +360,16 @@ impl Store {
     }
 
     /// Writes the index files of segments that are sealed and fully applied. Returns their number. This takes
-    /// some milliseconds for each segment; applying and reading continue in the meantime.
+    /// some milliseconds for each segment, and for all if the filter of keys grows; applying and reading continue in the meantime.
     ///
     /// # Errors
     /// [`StoreError::Index`] if a file cannot be written: nothing has changed, try again later.
     pub fn seal_applied(&self) -> Result<usize, StoreError> {
-        let _no_switch = self.hold_switch();
+        let mut no_switch = self.hold_switch();
         let sealed = self.shared.live.seal_applied()?;
-        // Until the filter has the new file, each event id costs a look-up.
-        if sealed > 0 {
-            self.extend_key_filter()?;
+        // Each event id costs a look-up in each file that the filter lacks. A filter that has grown lacks all.
+        while sealed > 0 && self.extend_key_filter()? {
+            RwLockReadGuard::bump(&mut no_switch);
         }
         Ok(sealed)
     }

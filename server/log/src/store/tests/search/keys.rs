@@ -45,6 +45,17 @@ fn stored_keys_are_found_and_the_filter_rules_out_fresh_ones() {
 }
 
 #[test]
+fn the_filter_keeps_up_with_new_files_without_other_upkeep() {
+    let history = with_ids(400);
+    let disk = MemoryDisk::new(1);
+    log_of(&disk, &history.entries);
+    let node = open(&disk, &history.entries, None);
+    node.store.lacks_keys(&[]);
+    apply(&node.store, &history, 1);
+    assert!(check_keys(&node.store, &history) > 980);
+}
+
+#[test]
 fn keys_are_found_before_and_after_old_files_are_indexed_again() {
     let history = with_ids(400);
     let disk = node(&history).disk;
