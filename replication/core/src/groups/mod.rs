@@ -43,7 +43,6 @@ use crate::context::Context;
 use crate::event::{Event, EventId, category};
 use crate::id::{Dot, RegionName, Seq};
 use crate::planted::{self, Bug};
-use crate::refusal::{Invalid, Refusal};
 use crate::stamp::Stamp;
 use crate::twins::Twins;
 use dots::Dots;
@@ -292,25 +291,6 @@ impl Group {
     /// Returns the receipt for the due attempt of such an event, unless it is parked.
     pub fn receipt_of_failed(&self, dot: &Dot) -> Option<Receipt> {
         Some(self.receipt(dot.clone(), self.attempt(dot)?, dot.seq, self.failed.get(dot)?.lane))
-    }
-
-    /// Checks that no parked event is lost if the group begins anew after these events. `None` stands for its deletion.
-    ///
-    /// # Errors
-    /// The refusal, which names the request's `flag` that accepts the loss.
-    pub fn check_parked(&self, after: Option<&Context>, flag: &str) -> Result<(), Refusal> {
-        let is_lost =
-            |dot: &&Dot| self.has_passed(dot) && after.is_none_or(|it| it.covers_dot(dot));
-        let lost = self.failed.keys().filter(is_lost).count() as u64;
-        if lost == 0 {
-            return Ok(());
-        }
-        let problem = format!(
-            "is not set, and {lost} parked events of the group would never be handled; handle them with \
-             `anabranch groups replay`, or accept the loss with --{}",
-            flag.replace('_', "-")
-        );
-        Err(Refusal::NotNow(Invalid::new(flag, problem, 0, lost)))
     }
 
     /// Returns a stream in which retention has deleted an open event, until an operator accepts that.

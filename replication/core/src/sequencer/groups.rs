@@ -10,7 +10,7 @@ use crate::class::Home;
 use crate::context::Context;
 use crate::event::Event;
 use crate::groups::{self, Attempts, Change, GROUPS_MAX, Group, Outcome, Receipt, Record, Why};
-use crate::id::RegionName;
+use crate::id::{Dot, RegionName};
 use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
@@ -234,5 +234,26 @@ impl Check<'_> {
 
     fn is_current(&self, is_current: bool) -> Result<(), Refusal> {
         if is_current { Ok(()) } else { Err(Why::Outdated.of(self.name, None).into()) }
+    }
+}
+
+impl Group {
+    /// Checks that no parked event is lost if the group begins anew after these events. `None` stands for its deletion.
+    ///
+    /// # Errors
+    /// The refusal, which names the request's `flag` that accepts the loss.
+    pub fn check_parked(&self, after: Option<&Context>, flag: &str) -> Result<(), Refusal> {
+        let is_lost =
+            |dot: &&Dot| self.has_passed(dot) && after.is_none_or(|it| it.covers_dot(dot));
+        let lost = self.failures().map(|(dot, _)| dot).filter(is_lost).count() as u64;
+        if lost == 0 {
+            return Ok(());
+        }
+        let problem = format!(
+            "is not set, and {lost} parked events of the group would never be handled; handle them with \
+             `anabranch groups replay`, or accept the loss with --{}",
+            flag.replace('_', "-")
+        );
+        Err(Refusal::NotNow(Invalid::new(flag, problem, 0, lost)))
     }
 }
