@@ -1,4 +1,4 @@
-//! What a group looks like to an operator, over all shards.
+//! Describes a group to an operator, over all shards.
 
 use std::collections::BTreeMap;
 
