@@ -19,8 +19,7 @@ pub(crate) fn build(keys: &[u64]) -> Vec<Vec<u8>> {
 }
 
 /// Adds a key to the page that [`page_of`] names.
-#[inline]
-pub(crate) fn insert(page: &mut [u8], key: u64) {
+fn insert(page: &mut [u8], key: u64) {
     for bit in bits(key, page.len()) {
         page[bit / 8] |= 1 << (bit % 8);
     }
@@ -46,7 +45,7 @@ fn bits(key: u64, page_bytes: usize) -> impl Iterator<Item = usize> {
 }
 
 /// Mixes the bits of a key again, because keys may come from any hash. This is the last step of SplitMix64.
-fn mix(key: u64) -> u64 {
+pub(crate) fn mix(key: u64) -> u64 {
     let key = (key ^ (key >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let key = (key ^ (key >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     key ^ (key >> 31)

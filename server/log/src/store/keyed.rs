@@ -12,10 +12,8 @@ use parking_lot::{Mutex, RwLock};
 use super::{BundleSlice, Store, StoreError};
 use crate::index::{Direction, Visited, Wanted, filter, key_of};
 
-/// Bytes of a page of the filter. It is one line of the processor's cache.
-const PAGE_BYTES: usize = 64;
-/// Bytes of filter that an event is to have. About one fresh key in a thousand then needs a look-up.
-const BYTES_AN_EVENT: u64 = 2;
+/// Bytes of filter that an event is to have. About one fresh key in ten thousand then needs a look-up.
+const BYTES_AN_EVENT: u64 = 3;
 /// Bytes of events that one step reads where the index has no keys.
 const STEP_BYTES: usize = 1024 * 1024;
 /// Number of runs that one look-up returns.
@@ -32,15 +30,34 @@ pub(super) struct KeyFilter {
 
 #[derive(Default)]
 struct Bits {
-    pages: Vec<[u8; PAGE_BYTES]>,
+    lines: Vec<Line>,
     end: u64,
 }
 
+/// One line of the processor's cache. A key sets one bit in each word.
+#[derive(Clone, Copy, Default)]
+#[repr(align(64))]
+struct Line([u64; 8]);
+
 impl Bits {
+    /// Returns the number of a key's line, and its bits there.
+    fn place(&self, key: u64) -> (usize, [u64; 8]) {
+        let random = filter::mix(!key);
+        let bits = std::array::from_fn(|word| 1 << (random >> (8 * word) & 63));
+        (filter::page_of(key, self.lines.len()), bits)
+    }
+
+    fn insert(&mut self, key: u64) {
+        let (line, bits) = self.place(key);
+        self.lines[line].0.iter_mut().zip(bits).for_each(|(word, bit)| *word |= bit);
+    }
+
+    /// Tests all bits without a branch, so that the processor loads the lines of a batch's keys together.
     fn may_have(&self, key: RetryKey) -> bool {
-        let key = key_of(key.0);
-        let page = self.pages.get(filter::page_of(key, self.pages.len()));
-        page.is_some_and(|page| filter::may_contain(page, key))
+        let (line, bits) = self.place(key_of(key.0));
+        self.lines.get(line).is_some_and(|Line(words)| {
+            words.iter().zip(bits).fold(0, |missing, (word, bit)| missing | bit & !word) == 0
+        })
     }
 }
 
@@ -130,21 +147,19 @@ impl Store {
         let archived = self.archived_end();
         let events = self.shared.live.index.end_position().saturating_sub(archived);
         let bytes = usize::try_from(events * BYTES_AN_EVENT).unwrap_or(*bytes_max);
-        let pages = (bytes.next_power_of_two().min(*bytes_max) / PAGE_BYTES).max(1);
-        if bits.read().pages.len() < pages {
+        let lines = (bytes.next_power_of_two().min(*bytes_max) / size_of::<Line>()).max(1);
+        if bits.read().lines.len() < lines {
             // The old filter is freed first, so that the two never take memory together.
             *bits.write() = Bits::default();
-            let pages = vec![[0; PAGE_BYTES]; pages];
-            bits.write().pages = pages;
+            let lines = vec![Line::default(); lines];
+            bits.write().lines = lines;
         }
         let start = bits.read().end.max(archived);
         let (keys, end) = self.keys_from(start)?;
         // In parts, because appends wait for the lock.
         for some in keys.chunks(4_096) {
-            let pages = &mut bits.write().pages;
-            let count = pages.len();
-            some.iter()
-                .for_each(|key| filter::insert(&mut pages[filter::page_of(*key, count)], *key));
+            let mut bits = bits.write();
+            some.iter().for_each(|key| bits.insert(*key));
         }
         bits.write().end = end;
         Ok(end > start)
@@ -173,5 +188,22 @@ impl Store {
             }
         };
         Ok((keys, end))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_filter_suspects_about_one_fresh_key_in_ten_thousand() {
+        const KEYS: u64 = 100_000;
+        let lines = (KEYS * BYTES_AN_EVENT) as usize / size_of::<Line>();
+        let mut bits = Bits { lines: vec![Line::default(); lines], end: 0 };
+        let key = |nth: u64| RetryKey(nth.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        (0..KEYS).for_each(|nth| bits.insert(key_of(key(nth).0)));
+        assert!((0..KEYS).all(|nth| bits.may_have(key(nth))));
+        let suspects = (KEYS..3 * KEYS).filter(|nth| bits.may_have(key(*nth))).count();
+        assert!(suspects < 40, "{suspects} of {}", 2 * KEYS);
     }
 }
