@@ -302,8 +302,14 @@ bugs! {
     ReplayDropsTimers = "replay-drops-timers",
     /// A replay and a restore drop the changes that took access away (law of repairs).
     RevocationsDropped = "revocations-dropped",
-    /// A node deletes and fires by a clock that no witness confirms (law of repairs).
+    /// A node deletes and fires by its wall clock alone (law of repairs).
     ClockUnwitnessed = "clock-unwitnessed",
+    /// A node that starts does not take the time over from those that kept running (law of repairs).
+    RestartForgetsTime = "restart-forgets-time",
+    /// Stamps stand still while the wall clock is behind (law of repairs).
+    StampsFollowClockBack = "stamps-follow-clock-back",
+    /// A region that is cut off deletes by the retention policy that it knows (law of repairs).
+    SweepsByStalePolicy = "sweeps-by-stale-policy",
     /// A copy of a region's disks writes to the archive, the backup and the keys of the original (law of repairs).
     ClaimIgnored = "claim-ignored",
     /// Timers fire although they are held (law of repairs).

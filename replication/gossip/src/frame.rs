@@ -256,7 +256,7 @@ fn list<T>(
 
 /// Datagram that travels beside the streams. It waits neither behind history nor for a slow reader, so
 /// the time it takes is only that of the network.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Beside {
     /// Puller to server: question for the server's time.
     ClockQuestion {
@@ -273,10 +273,18 @@ pub enum Beside {
         /// True if anything besides the clock itself confirms it.
         proven: bool,
     },
+    /// Server to puller, before the answer.
+    CountedTime {
+        /// Copy of `asked_ms` from the question.
+        asked_ms: u64,
+        /// The server's [`counted_time`](crate::Source::counted_time).
+        told: Bytes,
+    },
 }
 
 const CLOCK_QUESTION: u8 = 1;
 const CLOCK_ANSWER: u8 = 2;
+const COUNTED_TIME: u8 = 3;
 
 impl Beside {
     /// Returns the bytes of the datagram.
@@ -293,6 +301,11 @@ impl Beside {
                 out.put_u64(*unix_ms);
                 out.put_byte((*proven).into());
             }
+            Self::CountedTime { asked_ms, told } => {
+                out.put_byte(COUNTED_TIME);
+                out.put_u64(*asked_ms);
+                out.put_slice_with_len(told);
+            }
         }
         out.into()
     }
@@ -305,6 +318,10 @@ impl Beside {
         let mut reader = Reader::new(bytes);
         let beside = match reader.byte("datagram kind")? {
             CLOCK_QUESTION => Self::ClockQuestion { asked_ms: reader.u64("time of the question")? },
+            COUNTED_TIME => Self::CountedTime {
+                asked_ms: reader.u64("time of the question")?,
+                told: reader.slice("counted time")?,
+            },
             CLOCK_ANSWER => Self::ClockAnswer {
                 asked_ms: reader.u64("time of the question")?,
                 unix_ms: reader.u64("clock")?,
@@ -391,9 +408,10 @@ mod tests {
     fn datagrams_come_back_and_cut_or_unknown_ones_are_refused() {
         let question = Beside::ClockQuestion { asked_ms: 7 };
         let answer = |proven| Beside::ClockAnswer { asked_ms: 7, unix_ms: u64::MAX, proven };
-        for beside in [question, answer(true), answer(false)] {
+        let counted = Beside::CountedTime { asked_ms: 7, told: Bytes::from_static(b"now") };
+        for beside in [question, answer(true), answer(false), counted] {
             let bytes = beside.encode();
-            assert_eq!(Beside::decode(bytes.clone()), Ok(beside));
+            assert_eq!(Beside::decode(bytes.clone()), Ok(beside.clone()));
             for len in 0..bytes.len() {
                 assert!(Beside::decode(bytes.slice(..len)).is_err(), "{beside:?} cut at {len}");
             }

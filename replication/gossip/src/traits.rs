@@ -110,6 +110,11 @@ pub trait Source: Send + Sync + 'static {
     /// tell others a time that it doubts.
     fn clock_trust(&self, unix_ms: u64) -> ClockTrust;
 
+    /// Returns the time that this node has counted apart from its wall clock, for [`Sink::hear_counted_time`].
+    fn counted_time(&self) -> Option<Bytes> {
+        None
+    }
+
     /// Returns a receiver that changes whenever the node has applied something.
     fn changed(&self) -> watch::Receiver<u64>;
 }
@@ -224,6 +229,11 @@ pub trait Sink: Send + Sync + 'static {
 
     /// Takes the time that a node of region `via` answered. Never waits.
     fn hear_clock(&self, via: &RegionName, answer: ClockAnswer);
+
+    /// Takes the [`Source::counted_time`] of a node of region `via`. Never waits.
+    fn hear_counted_time(&self, via: &RegionName, told: &Bytes, round_trip: Duration) {
+        let _ = (via, told, round_trip);
+    }
 }
 
 /// Resolver of `host:port` addresses. A trait, because a simulation has names of its own.

@@ -36,18 +36,31 @@ pub(super) async fn ask(connection: Connection, region: RegionName, sink: Arc<dy
         };
         // The session notices the loss of its connection itself.
         let Ok(datagram) = datagram else { return };
-        if let Ok(Beside::ClockAnswer { asked_ms, unix_ms, proven }) = Beside::decode(datagram)
-            && let Some(round_trip) = (now() - began).checked_sub(Duration::from_millis(asked_ms))
-        {
-            sink.hear_clock(&region, ClockAnswer { unix_ms, round_trip, proven });
+        let since = |asked_ms| (now() - began).checked_sub(Duration::from_millis(asked_ms));
+        match Beside::decode(datagram) {
+            Ok(Beside::ClockAnswer { asked_ms, unix_ms, proven }) => {
+                if let Some(round_trip) = since(asked_ms) {
+                    sink.hear_clock(&region, ClockAnswer { unix_ms, round_trip, proven });
+                }
+            }
+            Ok(Beside::CountedTime { asked_ms, told }) => {
+                if let Some(round_trip) = since(asked_ms) {
+                    sink.hear_counted_time(&region, &told, round_trip);
+                }
+            }
+            Ok(Beside::ClockQuestion { .. }) | Err(_) => {}
         }
     }
 }
 
-/// Answers until the connection ends. Does not answer while this node doubts its own clock.
+/// Answers until the connection ends. Does not tell a wall clock that this node doubts.
 pub(super) async fn answer(connection: Connection, clock: WallClock, source: Arc<dyn Source>) {
     while let Ok(datagram) = connection.read_datagram().await {
         let Ok(Beside::ClockQuestion { asked_ms }) = Beside::decode(datagram) else { continue };
+        // It goes first, because a node that has just started acts once it has heard the wall clocks.
+        if let Some(told) = source.counted_time() {
+            let _ = connection.send_datagram(Beside::CountedTime { asked_ms, told }.encode());
+        }
         // The same reading is judged and sent, because the clock can jump between two readings.
         let unix_ms = clock();
         let proven = match source.clock_trust(unix_ms) {

@@ -14,7 +14,7 @@ const WITHIN: Duration = Duration::from_secs(30);
 /// Tell a node that its clock is right, after the clock has leapt
 ///
 /// The node then fires all timers that are due by that clock, and deletes what is too old. That cannot be undone, so
-/// check the time first. The other nodes of its region follow, if their clocks agree. See docs/runbooks/clock.md.
+/// check the time first. All other nodes and regions take this time over. See docs/runbooks/clock.md.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]

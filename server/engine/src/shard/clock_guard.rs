@@ -26,7 +26,7 @@ use anabranch_gossip::{ClockAnswer, ClockTrust};
 /// Error that the time on the way may add to the difference between two clocks.
 pub(super) const WAY: Duration = Duration::from_secs(1);
 /// Longest round trip of an answer that is used. A slower answer says too little about the time.
-const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
+pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 /// Time for which an answer about another region's clock counts.
 pub(super) const FRESH: Duration = Duration::from_secs(5);
 /// Longest time until a clock that jumped ahead is trusted, if it has kept pace since the jump. This limit
@@ -104,12 +104,6 @@ impl Times {
     fn counting(&self) -> Vec<&Told> {
         let proven = self.told.iter().any(|told| told.proven);
         self.told.iter().filter(|told| told.proven || !proven).collect()
-    }
-
-    /// Returns true if a time that counts agrees with this clock.
-    pub(super) fn confirm(&self, now: Reading, drift_max: Duration) -> bool {
-        let apart = ms(drift_max + WAY).unsigned_abs();
-        self.counting().iter().any(|told| told.offset_ms.abs_diff(now.offset_ms()) <= apart)
     }
 
     /// Returns the regions whose time is known.

@@ -200,12 +200,7 @@ impl Watch {
     fn check(&mut self, now: Reading, last: Stamp) -> Result<(), ClockDoubted> {
         self.guard.know_log(now, last.unix_ms());
         self.pace.note(now.monotonic, last);
-        let (checked, is_confirmed) = self.inlet.with_times(now.monotonic, |times| {
-            (self.guard.check(now, times), times.confirm(now, self.drift_max))
-        });
-        if checked.is_ok() && is_confirmed {
-            self.inlet.time.hear_regions(now);
-        }
+        let checked = self.inlet.with_times(now.monotonic, |times| self.guard.check(now, times));
         let checked = checked.and_then(|()| self.inlet.time.check_not_outvoted());
         let judged = self.guard.judged(now, &checked);
         let listens = self.leads && !self.listened;
@@ -233,14 +228,14 @@ impl Watch {
     pub(super) fn judge(&mut self, last: Stamp) -> (Fitness, u64) {
         let now = Reading::of(&*self.clock);
         let checked = self.check(now, last);
-        let time_ms = self.guard.time_ms(now);
+        let time_ms = self.guard.time_ms(now).max(self.inlet.time.stamps_from_ms(now).unwrap_or(0));
         if self.listens(now, last) || self.awaits_nodes(now) {
             return (Fitness::Waits, time_ms);
         }
         self.has_judged = true;
         match checked {
             Ok(()) => {
-                self.say(self.ahead(now, last));
+                self.say(self.ahead(time_ms, last));
                 (Fitness::Fit, time_ms)
             }
             Err(doubted) => {
@@ -262,7 +257,8 @@ impl Watch {
     ///
     /// If it is only a little behind, the stamp may be the right time, and a timer would fire early.
     pub(super) fn is_behind_stamps(&self, unix_ms: u64, stamp_ms: u64) -> bool {
-        stamp_ms > unix_ms + ms(LEAP) && self.inlet.time.verdict() == Verdict::Trusted
+        stamp_ms > unix_ms + ms(LEAP)
+            && matches!(self.inlet.time.verdict(), Verdict::Trusted | Verdict::Stepped)
     }
 
     /// Returns the age in stamps of a request that was first sent `ago`; see [`Pace::age`].
@@ -303,8 +299,8 @@ impl Watch {
         now.monotonic < self.leads_since + LISTEN && self.inlet.time.verdict() == Verdict::Unheard
     }
 
-    fn ahead(&self, now: Reading, last: Stamp) -> Option<String> {
-        let ahead = last.ahead_of(now.unix_ms);
+    fn ahead(&self, time_ms: u64, last: Stamp) -> Option<String> {
+        let ahead = last.ahead_of(time_ms);
         (ahead > self.drift_max).then(|| {
             let until = utc(last.unix_ms());
             format!(

@@ -1,9 +1,12 @@
-//! The second witness of a node's wall clock: its own past, and the other nodes of its region (ADR 0057).
+//! The time by which a node stamps, deletes and fires timers (ADR 0057). All shards of a node share it.
 //!
-//! [`clock_guard`](super::clock_guard) protects other regions from a wrong clock. This protects the region's own data.
-//! All shards of a node share it.
+//! The node has two times: its wall clock, and the count of the [`keeper`]. If they differ, either may be right. So it stamps
+//! by the later one, and deletes and fires by the earlier one, or not at all.
+//!
+//! [`clock_guard`](super::clock_guard) protects other regions from stamps in the future.
 
-mod witnesses;
+mod keeper;
+mod told;
 
 use std::io;
 use std::path::Path;
@@ -12,6 +15,7 @@ use std::time::Duration;
 
 use anabranch_base::env::{Clock, blocking};
 use anabranch_base::utc::utc;
+use anabranch_core::RegionName;
 use anabranch_core::planted::{self, Bug};
 use anabranch_log::disk::{Disk, OpenMode};
 use anabranch_raft::{RaftGroup, TimeAnswer, TimeAsker};
@@ -19,16 +23,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::clock_guard::{ClockDoubted, Reading, WAY};
-pub(super) use witnesses::Verdict;
-use witnesses::{Past, Told, Witnesses};
+use super::clock_guard::{ClockDoubted, Contradiction, ROUND_TRIP_MAX, Reading, WAY};
+pub(super) use keeper::Verdict;
+use keeper::{Keeper, Teller};
+use told::{Past, Told};
 
 /// File in the data directory with the clock's [`Past`].
 const CLOCK_FILE: &str = "clock";
 /// First and longest pause between two questions. They begin short whenever the leader changes.
 const ASK_AFTER: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// Time between two writes of the file, while the clock is steady.
-const SAVE_EVERY: Duration = Duration::from_secs(600);
+const SAVE_EVERY: Duration = Duration::from_secs(60);
 
 /// Judgement of this node's wall clock. The default trusts any clock.
 #[derive(Default)]
@@ -38,31 +43,50 @@ struct Watched {
     clock: Arc<dyn Clock>,
     disk: Arc<dyn Disk>,
     allowed: Duration,
-    witnesses: Mutex<Witnesses>,
+    keeper: Mutex<Keeper>,
 }
 
 impl NodeTime {
     /// Reads the past of the clock from a data directory. Waits for the disk.
     pub fn open(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, drift_max: Duration) -> Self {
         let allowed = drift_max + WAY;
-        let witnesses = Witnesses::new(read(&*disk), Reading::of(&*clock), allowed).into();
-        Self(Some(Watched { clock, disk, allowed, witnesses }))
+        let keeper = Keeper::new(read(&*disk), Reading::of(&*clock), allowed).into();
+        Self(Some(Watched { clock, disk, allowed, keeper }))
     }
 
-    fn with<T>(&self, look: impl FnOnce(&mut Witnesses, Reading) -> T) -> Option<T> {
-        let Watched { clock, witnesses, .. } = self.0.as_ref()?;
-        let witnesses = &mut *witnesses.lock();
-        Some(look(witnesses, Reading::of(&**clock)))
+    fn with<T>(&self, look: impl FnOnce(&mut Keeper, Reading) -> T) -> Option<T> {
+        let Watched { clock, keeper, .. } = self.0.as_ref()?;
+        let keeper = &mut *keeper.lock();
+        Some(look(keeper, Reading::of(&**clock)))
+    }
+
+    /// Judges one reading of the clocks. Also returns the counted time, if the wall clock has left it.
+    fn judge(&self, now: Reading) -> (Verdict, Option<u64>) {
+        let Some(watched) = self.0.as_ref().filter(|_| !planted::is(Bug::ClockUnwitnessed)) else {
+            return (Verdict::Trusted, None);
+        };
+        let keeper = &mut *watched.keeper.lock();
+        let verdict = keeper.check(now);
+        let has_left = |it: &u64| Duration::from_millis(it.abs_diff(now.unix_ms)) > watched.allowed;
+        (verdict, keeper.counted_ms(now).filter(has_left))
     }
 
     pub(super) fn verdict(&self) -> Verdict {
-        let verdict = self.with(Witnesses::check).filter(|_| !planted::is(Bug::ClockUnwitnessed));
-        verdict.unwrap_or(Verdict::Trusted)
+        let now = self.0.as_ref().map(|watched| Reading::of(&*watched.clock));
+        now.map_or(Verdict::Trusted, |now| self.judge(now).0)
     }
 
-    /// Returns true if work that cannot be undone may go by the clock. One that went back does nothing early.
-    pub(super) fn is_witnessed(&self) -> bool {
-        matches!(self.verdict(), Verdict::Trusted | Verdict::WentBack)
+    /// Returns a time that has certainly come, for work that cannot be undone. Returns `None` while that work must wait.
+    pub(super) fn earliest_ms(&self, now: Reading) -> Option<u64> {
+        let (verdict, counted) = self.judge(now);
+        matches!(verdict, Verdict::Trusted | Verdict::Stepped)
+            .then(|| now.unix_ms.min(counted.unwrap_or(u64::MAX)))
+    }
+
+    /// Returns the time below which nothing may be stamped, if the wall clock is behind it. Ages and delays count from stamps.
+    pub(super) fn stamps_from_ms(&self, now: Reading) -> Option<u64> {
+        let counted = self.judge(now).1.filter(|counted| *counted > now.unix_ms);
+        counted.filter(|_| !planted::is(Bug::StampsFollowClockBack))
     }
 
     /// Fails if other nodes contradict the clock, so that this one must not lead.
@@ -80,48 +104,63 @@ impl NodeTime {
         self.check_not_outvoted().is_ok()
     }
 
-    pub(super) fn hear_regions(&self, now: Reading) {
-        self.with(|witnesses, _| witnesses.hear_regions(now));
-    }
-
-    /// Takes an operator's word that the clock is right.
+    /// Takes an operator's word that the wall clock is right.
     ///
     /// # Errors
-    /// Other nodes contradict it.
+    /// A steady clock of another node or region contradicts it.
     pub fn confirm(&self) -> Result<(), ClockDoubted> {
         self.check_not_outvoted()?;
-        self.with(Witnesses::confirm);
+        let Some(Watched { clock, keeper, allowed, .. }) = &self.0 else { return Ok(()) };
+        let keeper = &mut *keeper.lock();
+        let now = Reading::of(&**clock);
+        let by = Vec::from_iter(keeper.against(now).filter_map(|(teller, ahead_ms)| match teller {
+            Teller::Region(region) => Some(Contradiction { region: region.clone(), ahead_ms }),
+            Teller::Node(_) => None,
+        }));
+        if !by.is_empty() {
+            return Err(ClockDoubted::Contradicted { by, allowed: *allowed });
+        }
+        keeper.confirm(now);
         Ok(())
     }
 
-    /// Returns the answer to another node.
+    /// Returns the answer to another node or region.
     pub fn tell(&self) -> Option<Bytes> {
-        let Told { unix_ms, is_steady, was_agreed } = self.with(Witnesses::tell)?;
-        Some([&unix_ms.to_be_bytes()[..], &[is_steady.into(), was_agreed.into()]].concat().into())
+        self.with(Keeper::tell).map(Told::encode)
+    }
+
+    /// Takes such an answer of another region.
+    pub(super) fn hear_region(&self, region: &RegionName, told: &Bytes, round_trip: Duration) {
+        if let Some(watched) = &self.0 {
+            watched.hear(Teller::Region(region.clone()), Some(told), round_trip);
+        }
     }
 
     /// Returns true if the clock needs an operator.
     pub fn is_doubted(&self) -> bool {
-        !matches!(self.verdict(), Verdict::Trusted | Verdict::Unheard)
+        !matches!(self.verdict(), Verdict::Trusted | Verdict::Unheard | Verdict::Stepped)
     }
 
     /// Returns what is wrong with this node's clock, or with that of another node.
     pub fn problem(&self) -> Option<String> {
-        const REMEDY: &str = "correct the clock, or run `anabranch confirm-clock` if it is right";
+        const WAITS: &str = "so it fires no timers and deletes nothing by age; correct the clock, or run \
+                             `anabranch confirm-clock` if it is right";
         let problem = match self.verdict() {
             Verdict::Unheard => return None,
             Verdict::Outvoted(_) => self.check_not_outvoted().err()?.to_string(),
-            Verdict::Leapt(to) => format!(
-                "this node's wall clock has leapt to {}, so it fires no timers and deletes nothing by age; {REMEDY}",
-                utc(to)
-            ),
-            Verdict::WentBack => {
-                format!("this node's wall clock has gone back, so timers may be late; {REMEDY}")
+            Verdict::Leapt(to) => {
+                format!("this node's wall clock has leapt to {}, {WAITS}", utc(to))
             }
-            Verdict::Trusted => {
-                let (node, _) = *self.with(|witnesses, now| witnesses.against(now))?.first()?;
-                format!("the wall clock of node {node} shows another time")
-            }
+            Verdict::WentBack => format!("this node's wall clock has gone back, {WAITS}"),
+            Verdict::Stepped => "this node's wall clock has jumped by less than a minute, so timers may be late by \
+                                 that much; `anabranch confirm-clock` ends that at once"
+                .to_owned(),
+            Verdict::Trusted => self.with(|keeper, now| {
+                keeper.against(now).find_map(|(teller, _)| match teller {
+                    Teller::Node(node) => Some(format!("the wall clock of node {node} shows another time")),
+                    Teller::Region(_) => None,
+                })
+            })??,
         };
         Some(format!("{problem} (docs/runbooks/clock.md)"))
     }
@@ -134,22 +173,23 @@ impl NodeTime {
     }
 
     async fn keep_saving(&self, disk: &Arc<dyn Disk>) {
-        let mut saved: Option<(Verdict, Instant)> = None;
+        let mut saved: Option<(Verdict, Past, Instant)> = None;
         loop {
             let verdict = self.verdict();
-            let is_same = |(before, at): &(Verdict, Instant)| {
+            let Some(past) = self.with(|keeper, _| keeper.past()) else { return };
+            let is_same = |(before, old, at): &(Verdict, Past, Instant)| {
                 std::mem::discriminant(before) == std::mem::discriminant(&verdict)
+                    && old.steady_ms <= past.steady_ms
+                    && old.leapt_to_ms == past.leapt_to_ms
                     && at.elapsed() < SAVE_EVERY
             };
-            if !saved.as_ref().is_some_and(is_same)
-                && let Some(past) = self.with(|witnesses, _| witnesses.past())
-            {
+            if !saved.as_ref().is_some_and(is_same) {
                 if let Some(problem) = self.problem() {
                     tracing::error!(problem, "a clock is wrong");
                 }
                 let disk = Arc::clone(disk);
                 let written = blocking(move || write(&*disk, past)).await;
-                saved = written.ok().map(|()| (verdict, Instant::now()));
+                saved = written.ok().map(|()| (verdict, past, Instant::now()));
             }
             sleep(ASK_AFTER.1).await;
         }
@@ -162,8 +202,11 @@ impl Watched {
         let mut asker = TimeAsker::new(raft);
         let mut pause = ASK_AFTER.0;
         loop {
-            self.witnesses.lock().set_others(asker.update());
-            asker.ask(|answer| self.hear(answer)).await;
+            self.keeper.lock().set_others(asker.update());
+            let hear = |TimeAnswer { node, body, round_trip }| {
+                self.hear(Teller::Node(node), body.as_ref(), round_trip);
+            };
+            asker.ask(hear).await;
             pause = tokio::select! {
                 biased;
                 Ok(()) = leadership.changed() => ASK_AFTER.0,
@@ -172,14 +215,11 @@ impl Watched {
         }
     }
 
-    fn hear(&self, TimeAnswer { node, body, round_trip }: TimeAnswer) {
-        let told = body.and_then(|body| {
-            let (time, &[steady, agreed, ..]) = body.split_first_chunk()? else { return None };
-            let unix_ms = u64::from_be_bytes(*time);
-            Some(Told { unix_ms, is_steady: steady != 0, was_agreed: agreed != 0 })
-        });
-        let at = self.clock.monotonic().saturating_sub(round_trip / 2);
-        self.witnesses.lock().hear(node, told, at);
+    fn hear(&self, teller: Teller, told: Option<&Bytes>, round_trip: Duration) {
+        if round_trip <= ROUND_TRIP_MAX {
+            let at = self.clock.monotonic().saturating_sub(round_trip / 2);
+            self.keeper.lock().hear(teller, told.and_then(Told::decode), at);
+        }
     }
 }
 
@@ -187,21 +227,13 @@ impl Watched {
 fn read(disk: &dyn Disk) -> Option<Past> {
     let mut bytes = [0; 24];
     disk.open(Path::new(CLOCK_FILE), OpenMode::Read).ok()?.read_exact_at(0, &mut bytes).ok()?;
-    let number = |at: usize| bytes[at..].first_chunk().copied().map(u64::from_be_bytes);
-    let past = Past { steady_ms: number(0)?, leapt_to_ms: number(8).filter(|to| *to > 0) };
-    (encode(past) == bytes).then_some(past)
+    Past::decode(bytes)
 }
 
 /// Overwrites the file in place, which also works on a full disk. It is smaller than a sector.
 fn write(disk: &dyn Disk, past: Past) -> io::Result<()> {
     let file = disk.open(Path::new(CLOCK_FILE), OpenMode::ReadWrite)?;
-    file.write_all_at(0, &[&encode(past)])?;
+    file.write_all_at(0, &[&past.encode()])?;
     file.sync()?;
     disk.sync_dir(Path::new(""))
-}
-
-/// Returns both times, and a checksum.
-fn encode(Past { steady_ms, leapt_to_ms }: Past) -> Vec<u8> {
-    let times = [steady_ms, leapt_to_ms.unwrap_or(0)].map(u64::to_be_bytes).concat();
-    [&times[..], &blake3::hash(&times).as_bytes()[..8]].concat()
 }

@@ -182,6 +182,10 @@ impl Source for Outlet {
         self.inlet.clock_trust(Reading { unix_ms, monotonic: self.clock.monotonic() })
     }
 
+    fn counted_time(&self) -> Option<bytes::Bytes> {
+        self.inlet.time.tell()
+    }
+
     fn changed(&self) -> watch::Receiver<u64> {
         self.changed.clone()
     }

@@ -9,7 +9,7 @@ use super::clock_guard::Reading;
 use super::inlet::Inlet;
 use super::node_time::NodeTime;
 
-/// Wall clock that shows no time while the [guard](super::clock_guard) doubts it, or it lacks a [witness](super::node_time).
+/// Wall clock that shows no time while the [guard](super::clock_guard) doubts it, or it has left the [counted time](super::node_time).
 #[derive(Clone)]
 pub(super) struct TrustedClock {
     pub(super) clock: Arc<dyn Clock>,
@@ -19,7 +19,7 @@ pub(super) struct TrustedClock {
 impl TrustedClock {
     pub(super) fn unix_ms(&self) -> Option<u64> {
         let now = Reading::of(&*self.clock);
-        (self.inlet.believes_clock(now) && self.inlet.time.is_witnessed()).then_some(now.unix_ms)
+        self.inlet.time.earliest_ms(now).filter(|_| self.inlet.believes_clock(now))
     }
 }
 

@@ -323,6 +323,12 @@ impl Sink for InletSink {
         self.inlet.about_us.lock().times.hear(via, answer, monotonic);
         self.inlet.offered.notify_one();
     }
+
+    fn hear_counted_time(&self, via: &RegionName, told: &bytes::Bytes, round_trip: Duration) {
+        if !self.state.region(|region| is_guest(region, via)) {
+            self.inlet.time.hear_region(via, told, round_trip);
+        }
+    }
 }
 
 /// Nothing that a guest says may stop a member from writing.
