@@ -51,7 +51,7 @@ async fn main() -> anyhow::Result<()> {
 /// another client was faster.
 async fn withdraw(client: &Client, stream: &str, amount: i64) -> anyhow::Result<bool> {
     loop {
-        let events = client.read_stream(stream).payloads_required(true).collect().await?;
+        let events = client.read_stream(stream).collect().await?;
         let Some(last) = events.last() else { return Ok(false) };
         let mut balance = 0;
         for event in &events {

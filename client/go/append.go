@@ -162,8 +162,8 @@ func (a *attempts) append(ctx context.Context, key RetryKey) (*Appended, error) 
 		if f == nil {
 			return a.appended(answer, &key), nil
 		}
-		if short := f.refusal.GetRegionsShort().GetAppended(); short != nil {
-			return nil, &RegionsShortError{a.appended(short, &key)}
+		if short := f.refusal.GetRegionsShort(); short.GetAppended() != nil {
+			return nil, &RegionsShortError{a.appended(short.GetAppended(), &key), short.GetMissing()}
 		}
 		err := a.failed(ctx, f)
 		if unknown, ok := errors.AsType[*UnknownError](err); ok && !unknown.Forgotten {

@@ -87,9 +87,14 @@ func (e *UnknownError) Is(target error) bool {
 // Do not append again.
 type RegionsShortError struct {
 	Appended *Appended
+	// Missing names the regions that have not confirmed a deletion, which needs a second region unasked.
+	Missing []string
 }
 
 func (e *RegionsShortError) Error() string {
+	if len(e.Missing) > 0 {
+		return fmt.Sprintf("anabranch: the change is stored and still on its way, but it is not in force yet; missing: %v", e.Missing)
+	}
 	return fmt.Sprintf("anabranch: written, but so far only in %d of the requested regions", e.Appended.Regions)
 }
 

@@ -13,16 +13,13 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 )
 
 // node is the connection to one node.
 type node struct {
-	conn *grpc.ClientConn
-	// hasFallbacks makes a removed region refuse calls, because it would show lost events and no new ones.
-	hasFallbacks bool
-	sharing      sharing
+	conn    *grpc.ClientConn
+	sharing sharing
 	// region is the node's own answer, once it was asked.
 	region atomic.Pointer[string]
 }
@@ -58,14 +55,11 @@ func dial(endpoint string, config *Config) (*node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %q: %w", endpoint, err)
 	}
-	return &node{conn: conn, hasFallbacks: len(config.Fallbacks) > 0, sharing: sharing{openFor: sharedOpenFor}}, nil
+	return &node{conn: conn, sharing: sharing{openFor: sharedOpenFor}}, nil
 }
 
 // open begins a call. The generated stubs hide this step, but only its failure proves that no request was sent.
 func (n *node) open(ctx context.Context, method string, shape *grpc.StreamDesc) (grpc.ClientStream, error) {
-	if n.hasFallbacks {
-		ctx = metadata.AppendToOutgoingContext(ctx, "anabranch-fallback", "true")
-	}
 	return n.conn.NewStream(ctx, shape, method)
 }
 

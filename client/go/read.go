@@ -24,9 +24,8 @@ type ReadOptions struct {
 	Limit uint64
 	// Upcast gives old events in the newest form of their schema.
 	Upcast bool
-	// PayloadsRequired decides about an event whose payload a residency rule withholds from the region. True ends the
-	// read with a refusal, and false gives a placeholder of the type "$withheld". With nil, only the own region may
-	// send placeholders.
+	// PayloadsRequired decides about an event whose payload a residency rule withholds from the region. True and nil
+	// end the read with a refusal, and false gives a placeholder of the type "$withheld".
 	PayloadsRequired *bool
 
 	withOutcomes bool
@@ -126,14 +125,8 @@ func (c *Client) beginRead(selection Selection, o ReadOptions) (*attempts, *pb.R
 	case o.FromRevision != nil:
 		request.From, only = &pb.ReadRequest_Revision{Revision: *o.FromRevision}, c.route.own
 	}
-	a := c.begin(only)
-	if o.PayloadsRequired != nil {
-		request.PayloadsRequired = *o.PayloadsRequired
-	} else {
-		// A placeholder from a fallback region would move the cursor past a payload that the own region may hold.
-		a.beforeEach = func() { request.PayloadsRequired = a.isAway() }
-	}
-	return a, request, nil
+	request.PayloadsRequired = new(o.PayloadsRequired == nil || *o.PayloadsRequired)
+	return c.begin(only), request, nil
 }
 
 func readFeed(a *attempts, request *pb.ReadRequest, handle func(*pb.ReadResponse) bool) *feed[*pb.ReadResponse] {

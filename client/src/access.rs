@@ -14,6 +14,7 @@ impl Client {
     ///
     /// # Errors
     /// After [`ReadError::Unavailable`], the changes may have been made. They can be repeated.
+    /// A revocation ends with [`ReadError::Unconfirmed`] unless all regions have it.
     pub async fn change_access(
         &self,
         changes: impl IntoIterator<Item = Change>,

@@ -502,9 +502,9 @@ impl Sending {
                 continue;
             }
             match self.decide(failure).await {
-                Step::Stop(AppendError::RegionsShort { wanted, reached, appended }) => {
+                Step::Stop(AppendError::RegionsShort { wanted, reached, missing, appended }) => {
                     let appended = Box::new(self.seen(*appended));
-                    return Err(AppendError::RegionsShort { wanted, reached, appended });
+                    return Err(AppendError::RegionsShort { wanted, reached, missing, appended });
                 }
                 Step::Stop(error) => return Err(error),
                 Step::Try { whom, after } => {

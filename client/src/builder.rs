@@ -247,12 +247,10 @@ impl Builder {
             self.own.iter().chain(&self.fallback).flat_map(|given| &given.addresses);
         let has_https = addresses.any(|address| address.starts_with("https://"));
         let tls = self.tls.or_else(|| (has_https && !system_roots().is_empty()).then(Tls::default));
-        let mut login = self.login;
-        login.has_fallback = !self.fallback.is_empty();
         let dialer = Dialer {
             connector,
             tls,
-            login,
+            login: self.login,
             keep_alive: self.keep_alive,
             discovers: self.discovers,
         };

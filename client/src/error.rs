@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anabranch_core::refusal::WriteLost;
-use anabranch_core::refusal::{ConditionFailed, Invalid, Refusal, Withheld};
+use anabranch_core::refusal::{ConditionFailed, Invalid, Refusal, Unconfirmed, Withheld};
 use anabranch_core::{Context, DecodeError};
 use anabranch_proto::convert::{ConvertError, cause, never_sent};
 use tonic::{Code, Status};
@@ -64,11 +64,13 @@ pub enum AppendError {
         /// Of what was written up to this Unix millisecond, the region has forgotten some.
         until_unix_ms: u64,
     },
-    /// It is durable in its own region, but in fewer regions than asked for.
-    #[error("durable in {reached} of {wanted} regions")]
+    /// It is durable in its own region, but in fewer regions than asked for. A deletion needs a second region unasked.
+    #[error("{}", too_few(*wanted, *reached, missing))]
     RegionsShort {
         /// Regions asked for.
         wanted: u32,
+        /// Regions that have not confirmed a deletion. Empty if the caller has asked for the regions.
+        missing: Vec<String>,
         /// Regions known to hold it.
         reached: u32,
         /// The append, which stays written.
@@ -145,6 +147,13 @@ impl AppendError {
     }
 }
 
+fn too_few(wanted: u32, reached: u32, missing: &[String]) -> String {
+    if missing.is_empty() {
+        return format!("durable in {reached} of {wanted} regions");
+    }
+    Unconfirmed { wanted, reached, missing: missing.to_vec() }.to_string()
+}
+
 /// Reasons why a read or a question to the cluster failed. Reads change nothing, so any may be repeated.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -186,6 +195,9 @@ pub enum ReadError {
     /// [`Session::give_up`](crate::Session::give_up).
     #[error(transparent)]
     WriteLost(#[from] WriteLost),
+    /// The change is stored, but it takes something away, and too few regions have confirmed it so far.
+    #[error(transparent)]
+    Unconfirmed(Unconfirmed),
     /// A consumer group does not allow it.
     #[error(transparent)]
     Group(#[from] anabranch_core::groups::GroupRefused),

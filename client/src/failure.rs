@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::refusal::{Inactive, Unconfirmed};
 use anabranch_core::{Context, Refusal};
 use anabranch_proto::convert::{never_sent, read_refusal, refusal_of, sources};
 use anabranch_proto::v1::refusal::Reason;
@@ -173,11 +174,10 @@ impl Failure {
                 let appended = short.appended.ok_or(()).and_then(|wire| {
                     Appended::from_wire(wire, retry_key.clone()).map(Box::new).map_err(|_| ())
                 });
-                let wanted = short.wanted;
-                let reached = short.reached;
+                let (wanted, reached, missing) = (short.wanted, short.reached, short.missing);
                 match appended {
                     Ok(appended) => {
-                        Self::Final(AppendError::RegionsShort { wanted, reached, appended })
+                        Self::Final(AppendError::RegionsShort { wanted, reached, missing, appended })
                     }
                     // It was written, but where is not told: the retry's answer tells.
                     Err(()) => Self::NoAnswer(status),
@@ -253,6 +253,10 @@ impl ReadFailure {
             }
             Some(Reason::NotHome(_) | Reason::HomeUnconfirmed(_)) => Self::Homeless(status),
             Some(Reason::NotMember(_)) => Self::Misfit(status),
+            Some(Reason::RegionsShort(short)) if !short.missing.is_empty() => {
+                let (wanted, reached, missing) = (short.wanted, short.reached, short.missing);
+                Self::Final(ReadError::Unconfirmed(Unconfirmed { wanted, reached, missing }))
+            }
             // Another node of the region says the same, and the region will for a while.
             Some(
                 Reason::HomeUnreachable(_)
@@ -267,6 +271,7 @@ impl ReadFailure {
             Some(reason) => match read_refusal(&status, reason) {
                 Some(Refusal::WriteLost(lost)) => Self::Final(lost.into()),
                 Some(Refusal::Group(refused)) => Self::Final(refused.into()),
+                Some(Refusal::Inactive { why: Inactive::Sealed, .. }) => Self::Misfit(status),
                 _ => Self::Broken(status),
             },
             None if is_misfit(&status) => Self::Misfit(status),
@@ -354,7 +359,7 @@ mod tests {
         };
         assert_eq!((home.region.as_str(), region.as_str()), ("us", "eu"));
         // Durable but not described: not an error to believe, and never a refusal.
-        let short = refusal::RegionsShort { wanted: 2, reached: 1, appended: None };
+        let short = refusal::RegionsShort { wanted: 2, reached: 1, ..Default::default() };
         assert!(matches!(with(Reason::RegionsShort(short)), Failure::NoAnswer(_)));
     }
 }

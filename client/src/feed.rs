@@ -323,7 +323,7 @@ impl Feed {
         let patience = self.plan.patience;
         let route = self.route.get_or_insert_with(|| Route::new(client, patience, portable));
         // A placeholder from a fallback region would move the cursor past a payload that the own region may hold.
-        request.payloads_required |= self.plan.payloads_required.is_none() && route.is_away(client);
+        request.payloads_required.get_or_insert(!self.plan.with_copies || route.is_away(client));
         let open = |node| Open::at(client, node, request.clone(), silence);
         match client.options().hedge_after {
             Some(after) => route.hedge(client, after, open).await,
@@ -356,7 +356,7 @@ impl Feed {
             without_losers: self.plan.without_losers,
             with_truncations: self.plan.with_truncations,
             upcast: self.plan.upcast,
-            payloads_required: self.plan.payloads_required == Some(true),
+            payloads_required: self.plan.payloads_required,
             with_cursor: self.plan.with_cursor && matches!(self.place, Place::Planned),
             runs: true,
         }

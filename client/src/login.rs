@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use anabranch_proto::convert::FALLBACK;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tonic::metadata::AsciiMetadataValue;
@@ -17,15 +16,13 @@ pub type Channel = InterceptedService<tonic::transport::Channel, Login>;
 #[derive(Clone, Default)]
 pub struct Login {
     secret: Option<Arc<dyn Fn() -> String + Send + Sync>>,
-    /// True if each call says that the client has fallback regions.
-    pub(crate) has_fallback: bool,
 }
 
 impl Login {
     /// Logs in as a built-in user.
     pub fn password(user: &str, password: &str) -> Self {
         let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
-        Self { secret: Some(Arc::new(move || value.clone())), has_fallback: false }
+        Self { secret: Some(Arc::new(move || value.clone())) }
     }
 
     /// Logs in with a JWT. Most calls ask `token`, so it must be quick. Let it return a new token before the old one expires.
@@ -33,7 +30,7 @@ impl Login {
     /// A busy client may keep a token that is still valid for 35 s more.
     pub fn token(token: impl Fn() -> String + Send + Sync + 'static) -> Self {
         let value = move || format!("Bearer {}", token().trim());
-        Self { secret: Some(Arc::new(value)), has_fallback: false }
+        Self { secret: Some(Arc::new(value)) }
     }
 
     /// Returns true if there is a password or a token.
@@ -54,9 +51,6 @@ impl Interceptor for Login {
                 .map_err(|_| Status::unauthenticated("the token has a control character"))?;
             value.set_sensitive(true);
             request.metadata_mut().insert("authorization", value);
-        }
-        if self.has_fallback {
-            request.metadata_mut().insert(FALLBACK, AsciiMetadataValue::from_static("true"));
         }
         Ok(request)
     }

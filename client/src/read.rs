@@ -155,7 +155,8 @@ impl Read {
         self
     }
     /// With true, fails at the first event whose payload the region does not hold: [`ReadError::withheld`]. With false,
-    /// returns a [placeholder](Event::withheld) for it. By default, only the client's own region may send placeholders.
+    /// returns a [placeholder](Event::withheld) for it. The default is true, except that
+    /// [`with_copies`](Self::with_copies) shows the own region's log as it is.
     pub fn payloads_required(mut self, required: bool) -> Self {
         self.plan.payloads_required = Some(required);
         self

@@ -49,7 +49,7 @@ pub enum ResidencyError {
     /// Nothing was written.
     #[error(transparent)]
     Refused(ReadError),
-    /// The change may have been made. It is safe to repeat it.
+    /// The change may have been made, or is not in force yet. It is safe to repeat it.
     #[error("no acknowledgement: {0}")]
     Unknown(#[source] ReadError),
 }
@@ -96,8 +96,8 @@ impl IntoFuture for SetResidency {
 }
 
 impl Client {
-    /// Keeps the payloads of new events of a category in these regions. Other regions follow the rule when it
-    /// reaches them: see [`ResidencyRule::is_confirmed`].
+    /// Keeps the payloads of new events of a category in these regions. It succeeds once all regions follow the
+    /// rule. Otherwise it ends with [`ReadError::Unconfirmed`] in [`ResidencyError::Unknown`].
     pub fn set_residency<T: Into<String>>(
         &self,
         category: impl Into<String>,

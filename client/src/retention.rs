@@ -45,6 +45,8 @@ pub struct Purged {
 impl Client {
     /// Deletes the events of a stream that the region holds. This is an append, so it can have an expectation. The stream
     /// then begins with an event of type `$stream-deleted`, and its revisions go on.
+    ///
+    /// Each deletion waits for a second region, if there is one, or ends with [`RegionsShort`](crate::AppendError::RegionsShort).
     pub fn delete(&self, stream: impl Into<String>) -> Append {
         self.append(stream, event(DELETED))
     }

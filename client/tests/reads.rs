@@ -214,7 +214,7 @@ async fn a_read_leaves_an_excluded_fallback_region_but_not_its_own() {
         .build()
         .unwrap();
     assert_eq!(client.read_all().collect().await.unwrap().len(), 2);
-    assert!(us.asked()[0].payloads_required && !eu.asked()[1].payloads_required);
+    assert!(us.asked()[0].payloads_required() && eu.asked()[1].payloads_required());
     assert_eq!(eu.asked()[1].from, Some(WireFrom::Cursor(cursor(&[("eu", 1)]).encode())));
 
     us.on_read(vec![], withheld());

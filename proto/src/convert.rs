@@ -26,7 +26,7 @@ mod status;
 mod transport;
 
 pub use held::held;
-pub use outcome::{FALLBACK, LEADER, LINEARIZABLE, REGION, TRACEPARENT};
+pub use outcome::{LEADER, LINEARIZABLE, REGION, TRACEPARENT};
 pub use refusal::{
     REFUSAL_TYPE_URL, invalid, invalid_as, read_refusal, refusal_of, refusal_status, refused,
 };

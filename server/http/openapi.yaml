@@ -20,7 +20,6 @@ paths:
         - $ref: "#/components/parameters/Idempotency-Key"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Append"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Appended"}}}}
@@ -51,7 +50,6 @@ paths:
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
         - $ref: "#/components/parameters/poll_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}}
@@ -83,7 +81,6 @@ paths:
         - $ref: "#/components/parameters/payloads_required"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {$ref: "#/components/responses/Events"}
@@ -142,7 +139,6 @@ paths:
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Streams"}}}}
@@ -157,7 +153,6 @@ paths:
         - $ref: "#/components/parameters/force"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Definition"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}}
@@ -175,7 +170,6 @@ paths:
         - $ref: "#/components/parameters/top"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Aggregate"}}}}
@@ -189,7 +183,6 @@ paths:
         - $ref: "#/components/parameters/Idempotency-Key"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Operations"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Appended"}}}}
@@ -209,7 +202,6 @@ paths:
         - $ref: "#/components/parameters/top"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {$ref: "#/components/responses/Values"}
@@ -229,7 +221,6 @@ paths:
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Aggregates"}}}}
@@ -247,7 +238,6 @@ paths:
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ChangedAggregates"}}}}
@@ -261,7 +251,6 @@ paths:
       summary: Create a consumer group
       parameters:
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/GroupSettings"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}}
@@ -273,7 +262,6 @@ paths:
       summary: Get the lag of a group
       parameters:
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Group"}}}}
@@ -286,7 +274,6 @@ paths:
       parameters:
         - {name: drop_parked, in: query, description: "Delete the group although it has parked events.", schema: {type: boolean, default: false}}
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -299,7 +286,6 @@ paths:
       summary: Take events of a group
       parameters:
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Fetch"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Fetched"}}}}
@@ -313,7 +299,6 @@ paths:
       summary: Acknowledge, retry or park events
       parameters:
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Ack"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Acknowledged"}}}}
@@ -326,7 +311,6 @@ paths:
       summary: Remove lost events from a session token and a cursor
       parameters:
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody:
         required: true
         content:
@@ -361,7 +345,6 @@ paths:
         - {name: after, in: query, description: "The `next` of the page before.", schema: {type: string}}
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Timers"}}}}
@@ -374,7 +357,6 @@ paths:
       summary: List the residency rules
       parameters:
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
         - $ref: "#/components/parameters/Anabranch-Linearizable"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResidencyRules"}}}}
@@ -389,7 +371,6 @@ paths:
       summary: Keep the payloads of new events in some regions
       parameters:
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Residency"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResidencyChanged"}}}}
@@ -401,7 +382,6 @@ paths:
       summary: Remove a residency rule
       parameters:
         - $ref: "#/components/parameters/session_token"
-        - $ref: "#/components/parameters/Anabranch-Fallback"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResidencyChanged"}}}}
         "414": {$ref: "#/components/responses/LongHead"}
@@ -438,11 +418,6 @@ components:
       in: header
       description: Name of this append, within its user and stream. A retry gets the first result.
       schema: {type: string, minLength: 1, maxLength: 255}
-    Anabranch-Fallback:
-      name: Anabranch-Fallback
-      in: header
-      description: True if the caller can ask another region. A removed region then refuses, instead of showing its old history.
-      schema: {type: boolean}
     Anabranch-Linearizable:
       name: Anabranch-Linearizable
       in: header
@@ -557,8 +532,8 @@ components:
     payloads_required:
       name: payloads_required
       in: query
-      description: Fail with `withheld` at an event whose payload is not in this region, instead of returning a placeholder.
-      schema: {type: boolean, default: false}
+      description: Fail with `withheld` at an event whose payload is not in this region. False gives a placeholder instead.
+      schema: {type: boolean, default: true}
     heartbeat_ms:
       name: heartbeat_ms
       in: query
@@ -912,6 +887,6 @@ components:
         held: {type: integer, format: int64, minimum: 0}
         why: {type: string}
         state: {type: string, description: "State of a timer: unknown, waiting, fired, cancelled or dropped."}
-        regions: {type: array, items: {type: string}, description: "Holders of a withheld payload."}
+        regions: {type: array, items: {type: string}, description: "Holders of a withheld payload, or the regions that have not confirmed a change."}
         appended: {$ref: "#/components/schemas/Appended"}
         lost: {$ref: "#/components/schemas/Lost"}

@@ -8,9 +8,10 @@
 // that reaches the stream's home would add events to the session that the own region cannot get.
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Client as Node, Metadata, status as Code, type ServiceError } from "@grpc/grpc-js";
+import { toAppended } from "./appended.js";
 import {
-  ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, TimerRefused, Unavailable,
-  Unknown, Withheld, WriteLost,
+  ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, RegionsShort, TimerRefused,
+  Unavailable, Unknown, Withheld, WriteLost,
 } from "./errors.js";
 import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
 import { mayWaitForAnotherRegion } from "./health.js";
@@ -130,24 +131,17 @@ export class Attempts {
     this.hasMovedAlong = this.isAway() && (this.hasMovedAlong || this.regions.present !== this.regions.own);
   }
 
-  /** Returns the metadata of an attempt. A sealed region refuses a caller that has fallback regions. */
-  metadata(given?: Metadata): Metadata {
-    const metadata = given?.clone() ?? new Metadata();
-    if (this.regions.all.length > 1) metadata.set("anabranch-fallback", "true");
-    return metadata;
-  }
-
   /** Makes one attempt of a call that has one answer. */
   send<R, A>(method: Method<R, A>, request: R, limitMs: number, metadata?: Metadata): Promise<A> {
-    return this.attempt(limitMs, (onStart) => unary(this.node, method, request, limitMs, this.metadata(metadata), onStart));
+    return this.attempt(limitMs, (onStart) => unary(this.node, method, request, limitMs, metadata?.clone(), onStart));
   }
 
   /** Makes one attempt of an append, or of its operations. */
   append(key: RetryKey, limitMs: number): Promise<AppendResponse__Output> {
     const { events, operations } = this.region.appenders.get(this.node)!;
     return this.attempt(limitMs, (onStart) => key.operations
-      ? operations.send(toOperate(key), limitMs, this.metadata(), onStart)
-      : events.send(key.request, limitMs, this.metadata(), onStart));
+      ? operations.send(toOperate(key), limitMs, new Metadata(), onStart)
+      : events.send(key.request, limitMs, new Metadata(), onStart));
   }
 
   /** Returns the result of `work`. If the whole region is silent before, this moves the client and cancels `call`. */
@@ -171,6 +165,8 @@ export class Attempts {
     const reason = refusal.reason ?? "";
     const neverSent = NEVER_SENT.test(details);
     if (refusal.forgotten) throw new Forgotten(details);
+    const { appended, missing = [] } = refusal.regionsShort ?? {};
+    if (appended && missing.length > 0) throw new RegionsShort(toAppended(appended, this.region.name), missing, details);
     if (refusal.invalid?.withheld) return this.excluded(new Withheld(details, refusal));
     if (refusal.unknown || refusal.regionsShort || (!reason && !REFUSING.includes(code))) {
       if (this.policy.writes && !neverSent && !this.isChecking && !this.inDoubt) {

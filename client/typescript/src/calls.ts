@@ -1,6 +1,6 @@
 // Sends requests with the session, to as many nodes and regions as necessary.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Metadata } from "@grpc/grpc-js";
+import { Metadata } from "@grpc/grpc-js";
 import { Attempts, type Policy } from "./attempts.js";
 import { toLost } from "./dots.js";
 import { Refused, Unavailable } from "./errors.js";
@@ -130,7 +130,7 @@ export class Calls {
     for (;;) {
       const message = { ...request(), sessionToken: Buffer.concat(tokens) };
       const call = attempts.node.makeServerStreamRequest(
-        path, requestSerialize, responseDeserialize, message, attempts.metadata(),
+        path, requestSerialize, responseDeserialize, message, new Metadata(),
       );
       const { reads } = attempts.region;
       reads.add(call);

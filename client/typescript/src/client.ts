@@ -6,6 +6,7 @@ import { Calls } from "./calls.js";
 import * as check from "./checks.js";
 import { Classes } from "./classes.js";
 import { Conflicts } from "./conflicts.js";
+import { toAppended } from "./appended.js";
 import { toDot } from "./dots.js";
 import { Refused, RegionsShort } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
@@ -221,7 +222,7 @@ export class Client {
     let cursor = options.cursor ?? new Uint8Array();
     const attempts = this.calls.attempts({ timeoutMs: Infinity });
     const request = () => ({
-      ...selection, ...payloads(options, attempts), follow: true, withoutLosers: options.withoutLosers,
+      ...selection, payloadsRequired: options.payloadsRequired ?? true, follow: true, withoutLosers: options.withoutLosers,
       withTruncations: options.withTruncations, ...startOf({ ...options, cursor }),
     });
     const health = new Health();
@@ -470,7 +471,7 @@ export class Client {
     let maxEvents = options.limit ?? 0;
     // Revisions and regional positions differ between regions. Cursors and global positions do not.
     const attempts = this.calls.attempts({ only: options.fromRevision == null ? undefined : this.calls.regions.own });
-    const request = () => ({ ...selection, ...payloads(options, attempts), ...place, maxEvents, withCursor, withOutcomes });
+    const request = () => ({ ...selection, payloadsRequired: options.payloadsRequired ?? true, ...place, maxEvents, withCursor, withOutcomes });
     for await (const frame of this.calls.stream(Events.Read, request, attempts)) {
       const events = frame.batch?.events ?? [];
       loggedGap(frame.gap);
@@ -556,7 +557,9 @@ export class Client {
         return this.appended(await attempts.append(key, attemptMs), tokens, attempts);
       } catch (error) {
         const short = refusalOf(error).regionsShort;
-        if (short?.appended) throw new RegionsShort(this.appended(short.appended, tokens, attempts));
+        if (short?.appended) {
+          throw new RegionsShort(this.appended(short.appended, tokens, attempts), short.missing, (error as { details: string }).details);
+        }
         tokens = await this.calls.failed(error, attempts, tokens);
         request.sessionToken = Buffer.concat(tokens);
       }
@@ -572,12 +575,7 @@ export class Client {
       const { region, incarnation, shard, seq } = toDot(answer.first.origin, answer.first.seq);
       this.calls.session.addAppend(answer.sessionToken, tokens, `${region} ${incarnation} ${shard}`, seq);
     }
-    const revisions = Object.fromEntries(answer.revisions.map((each) => [each.stream, each.lastRevision]));
-    const { position, regions, repeated } = answer;
-    const appended: Appended = { revisions, position, regions, repeated };
-    if (attempts.region.name) appended.region = attempts.region.name;
-    if (answer.inserted.length > 0) appended.inserted = answer.inserted;
-    return appended;
+    return toAppended(answer, attempts.region.name);
   }
 }
 
@@ -592,11 +590,6 @@ function regionOf({ region }: Attempts): { region?: string } {
 
 function startOf({ cursor, fromEnd }: { cursor?: Uint8Array; fromEnd?: boolean }): Pick<ReadRequest, "cursor" | "end"> {
   return cursor?.length ? { cursor } : fromEnd ? { end: {} } : {};
-}
-
-function payloads({ payloadsRequired }: Selection, attempts: Attempts): ReadRequest {
-  // A placeholder from a fallback region would move the cursor past a payload that the own region may hold.
-  return { payloadsRequired: payloadsRequired ?? attempts.isAway() };
 }
 
 function isCheckedHere({ expectations = [] }: RetryKey["request"]): boolean {

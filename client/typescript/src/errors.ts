@@ -91,10 +91,15 @@ export class Unknown extends AnabranchError {
 /** The events were written long ago or never. The region no longer knows: read the streams. */
 export class Forgotten extends Unknown {}
 
-/** The events were written, but fewer regions than requested hold them so far. */
+/**
+ * The events were written, but fewer regions than requested hold them so far.
+ *
+ * A deletion, a retention policy and a residency rule need further regions unasked. `missing` then names those that have not
+ * confirmed the change. It is still on its way to them.
+ */
 export class RegionsShort extends AnabranchError {
-  constructor(readonly appended: Appended) {
-    super(`written, but so far only in ${appended.regions} of the requested regions`);
+  constructor(readonly appended: Appended, readonly missing: readonly string[] = [], message = "") {
+    super(missing.length > 0 ? message : `written, but so far only in ${appended.regions} of the requested regions`);
   }
 }
 

@@ -111,8 +111,8 @@ export interface Selection {
   /** True: each event that has concurrent events has an `outcome`. */
   withConflicts?: boolean;
   /**
-   * If the region does not hold a payload, true throws `Withheld` at that event, and false gives a placeholder.
-   * By default, only the client's own region may send placeholders.
+   * If the region does not hold a payload, the read throws `Withheld` at that event.
+   * False gives a placeholder instead.
    */
   payloadsRequired?: boolean;
 }

@@ -11,8 +11,6 @@ pub const LEADER: &str = "anabranch-leader";
 pub const TRACEPARENT: &str = "traceparent";
 /// Metadata key of requests that names the region that answers.
 pub const REGION: &str = "anabranch-region";
-/// Metadata key of requests whose caller can ask another region. A sealed region refuses them.
-pub const FALLBACK: &str = "anabranch-fallback";
 /// Metadata key of reads that must see everything that their region has acknowledged.
 pub const LINEARIZABLE: &str = "anabranch-linearizable";
 

@@ -310,6 +310,8 @@ bugs! {
     StampsFollowClockBack = "stamps-follow-clock-back",
     /// A region that is cut off deletes by the retention policy that it knows (law of repairs).
     SweepsByStalePolicy = "sweeps-by-stale-policy",
+    /// A deletion, a revocation or a residency rule succeeds while only its own region has it (law of access).
+    SuccessBeforeInForce = "success-before-in-force",
     /// A copy of a region's disks writes to the archive, the backup and the keys of the original (law of repairs).
     ClaimIgnored = "claim-ignored",
     /// Timers fire although they are held (law of repairs).

@@ -7,10 +7,12 @@
 
 mod condition;
 mod timer;
+mod unconfirmed;
 mod withheld;
 
 pub use condition::ConditionFailed;
 pub use timer::TimerState;
+pub use unconfirmed::Unconfirmed;
 pub use withheld::Withheld;
 
 use std::borrow::Cow;

@@ -32,6 +32,7 @@ mod checks;
 mod counters;
 mod finality;
 mod groups;
+mod in_force;
 mod membership;
 mod renewal;
 mod requests;
@@ -46,6 +47,7 @@ mod versions;
 pub use crate::fingerprint::{BUCKETS, Fingerprint, bucket_of};
 pub use checkpoint::Snapshot;
 pub(crate) use finality::Final;
+pub use in_force::Reach;
 pub use requests::{Known, REMEMBERED_BYTES, Receipt, Remembered, RequestKey};
 pub use streams::{
     Head, Listed, ListedPage, Listing, Select, SortedHeads, StoredHead, StoredHeads, merge_heads,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anabranch_core::atlas::access::{self, Change, Rule, Setting, check_name};
+use anabranch_core::shard::Destination;
 use anabranch_engine::gateway::forward::passed_on;
 use anabranch_engine::gateway::route::Ask;
 use anabranch_engine::gateway::{Append, Failed, wire};
@@ -18,7 +19,7 @@ use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::groups::is_repeat;
-use super::read::token_of;
+use super::read::{self, token_of};
 
 /// Longest wait for the other nodes of the region to apply a change.
 const NODES_WITHIN: Duration = Duration::from_secs(1);
@@ -48,15 +49,19 @@ impl Access for Api {
             }
             events.push(change.event());
         }
-        let submission = attempt.of(events);
-        let session_token = match self
-            .gateway
-            .append(call, Append { seen: seen.clone(), ..submission.into() })
-            .await
-        {
+        let append = Append { seen: seen.clone(), ..attempt.of(events).into() };
+        let confirmation = self.gateway.confirmation_of(&call, &append);
+        let session_token = match self.gateway.append(call, append).await {
             Ok(appended) => appended.token.encode(),
             Err(failed) if is_repeat(&failed.error) => {
-                token_of(shard, Target::Stream(access::STREAM.to_owned()), seen).await
+                let token = token_of(shard, Target::Stream(access::STREAM.to_owned()), seen).await;
+                if let Some(confirmation) = confirmation {
+                    let written = read::session_token(token.clone())?.context;
+                    let to = Destination::One(shard.id());
+                    let waited = self.gateway.await_in_force(confirmation, to, &written).await;
+                    waited.map_err(|why| wire::unconfirmed(why, None))?;
+                }
+                token
             }
             Err(failed) => return Err(failed.into()),
         };

@@ -9,7 +9,7 @@ use anabranch_base::env::Remote;
 use anabranch_core::Refusal;
 use anabranch_engine::gateway::forward::{FORWARDED, HOPS, ON_BEHALF};
 use anabranch_engine::gateway::{Credentials, Gateway, Pass, Taken};
-use anabranch_proto::convert::{FALLBACK, LINEARIZABLE, refusal_status};
+use anabranch_proto::convert::{LINEARIZABLE, refusal_status};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt, stream};
@@ -64,9 +64,8 @@ where
         let Self { mut inner, gateway } = std::mem::replace(self, self.clone());
         let is_retry = retried::is_retried_write(&request);
         let answer = async move {
-            let has_fallback = is_on(&request, FALLBACK);
             let path = request.uri().path();
-            if let Err(status) = super::withheld::check(&gateway, path, has_fallback).await {
+            if let Err(status) = super::withheld::check(&gateway, path).await {
                 return Ok(status.into_http());
             }
             if BEFORE_LOG_IN.contains(&request.uri().path()) && is_anonymous(&gateway, &request) {

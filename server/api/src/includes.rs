@@ -36,6 +36,7 @@ impl Api {
             session_deadline_ms: read.session_deadline_ms,
             // Frames then have events, and no runs.
             with_sources: true,
+            payloads_required: Some(false),
             ..v1::ReadRequest::default()
         };
         let streams = self.spec(selection.clone())?.target.streams();

@@ -99,7 +99,7 @@ impl Api {
         let extras =
             Extras { scope, annotating, with_sources, with_producers, without_losers, truncations };
         let follows = spec.follow;
-        if follows {
+        if follows || !with_sources {
             self.gateway.check_not_sealed().map_err(refusal_status)?;
         }
         let guarded = |pass, frames: Frames| {
@@ -276,7 +276,7 @@ impl Api {
             session: session.context,
             session_wait: self.session_wait(request.session_deadline_ms),
             runs: request.runs,
-            payloads_required: request.payloads_required,
+            payloads_required: request.payloads_required.unwrap_or(true),
             with_copies: request.with_copies,
             heartbeat,
         };

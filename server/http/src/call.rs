@@ -6,7 +6,7 @@ use anabranch_base::env::Remote;
 use anabranch_engine::gateway::Pass;
 use anabranch_engine::gateway::route::{Outgoing, Raw, decoded};
 use anabranch_proto::Message;
-use anabranch_proto::convert::{FALLBACK, LINEARIZABLE, TRACEPARENT};
+use anabranch_proto::convert::{LINEARIZABLE, TRACEPARENT};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::uri::PathAndQuery;
@@ -75,7 +75,7 @@ impl Call {
         // From here on, the service counts the memory of the request.
         self.body = Bytes::new();
         let mut headers = HeaderMap::new();
-        for name in ["authorization", TRACEPARENT, FALLBACK, LINEARIZABLE] {
+        for name in ["authorization", TRACEPARENT, LINEARIZABLE] {
             if let Some(value) = self.headers.get(name) {
                 headers.insert(name, value.clone());
             }

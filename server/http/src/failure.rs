@@ -96,6 +96,7 @@ impl Failure {
             Reason::Unknown(_) => self.named(StatusCode::GATEWAY_TIMEOUT, "unknown"),
             Reason::RegionsShort(short) => self
                 .named(StatusCode::GATEWAY_TIMEOUT, "regions_short")
+                .with("regions", short.missing)
                 .with("appended", show::appended(&short.appended.unwrap_or_default())),
             Reason::Group(group) if group.why() == Why::Unknown => {
                 self.named(StatusCode::NOT_FOUND, "not_found")

@@ -21,13 +21,13 @@ from grpc import StatusCode as Code
 
 from . import _cancel
 from ._errors import (
-    ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, TimerRefused, Unavailable,
-    Unknown, Withheld, WriteLost,
+    ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, RegionsShort, TimerRefused,
+    Unavailable, Unknown, Withheld, WriteLost,
 )
 from ._health import may_wait_for_another_region
 from ._nodes import Node, Nodes
 from ._regions import Regions
-from ._types import RetryKey
+from ._types import RetryKey, appended_of
 from ._waits import sleep, unary
 from .v1.cluster_pb2 import StatusRequest
 from .v1.events_pb2 import Refusal
@@ -45,16 +45,6 @@ ASK_ELSEWHERE = {"inactive", "not_member"}
 OF_THE_HOME = {"home_unreachable", "not_home", "home_unconfirmed"}
 # Reasons that a working region also gives while a home does not work. None stands for no answer.
 MAYBE_OF_THE_HOME = {None, "unknown", "not_leader"}
-# A sealed region refuses a call with this metadata, because it would show lost events and no new ones.
-FALLBACK = ("anabranch-fallback", "true")
-# Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down.
-EXCLUDED_PAUSE = 0.25
-# Longest wait for the status of a region that is about to be left.
-STATUS_WITHIN = 3
-KINDS = {
-    "wrong_revisions": Conflict, "condition_failed": ConditionFailed, "invalid": Invalid, "group": GroupRefused,
-    "write_lost": WriteLost,
-}
 
 
 def refusal_of(error: grpc.RpcError) -> Refusal:
@@ -81,7 +71,6 @@ class Attempts:
         self.pause_max = math.inf
         self.fails_fast = False
         self.waits_if_behind = False
-        self.metadata = [FALLBACK] if len(regions.all) > 1 else []
         self.is_side_session = False  # true if other sessions share the region in which calls begin
         self._is_silent = False  # true if no node of the region has answered during the last attempt
         self._is_checking = False  # true if the last attempt has only asked for the node's region
@@ -138,8 +127,6 @@ class Attempts:
         if self._is_checking:
             await self._check_region(limit)
             self._is_checking = False
-        if self.metadata:
-            options["metadata"] = [*(options.get("metadata") or ()), *self.metadata]
         # A write without an answer gains nothing from an early end, unless it may move or should fail fast.
         may_end = self._is_watched() and (self.move_in_doubt or self.fails_fast or not self._writes)
         with self.watching():
@@ -196,6 +183,9 @@ class Attempts:
             message = f"no node of region {self.region.name!r} answers"
         if reason == "forgotten":
             raise Forgotten(message) from None
+        if refusal.regions_short.missing:
+            short = refusal.regions_short
+            raise RegionsShort(appended_of(short.appended, self.region.name), short.missing, message) from None
         if refusal.invalid.HasField("withheld"):
             await self._excluded(Withheld(message, refusal))
             return

@@ -154,7 +154,7 @@ class Calls:
         attempts.restart()
         while True:
             request.session_token = b"".join(tokens)
-            call = method(attempts.node)(request, metadata=attempts.metadata)
+            call = method(attempts.node)(request)
             has_returned = False
             try:
                 _cancel.check(call)

@@ -13,7 +13,7 @@ import grpc
 
 from . import _cursors, _json, _regions
 from ._attempts import Attempts, refusal_of
-from ._calls import Calls, Method
+from ._calls import Calls
 from ._classes import Classes
 from ._conflicts import Conflicts
 from ._errors import Refused, RegionsShort
@@ -28,7 +28,7 @@ from ._session import Session
 from ._states import StateCache
 from ._types import (
     Aggregate, Appended, Batch, ChangePage, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order,
-    RetryKey, Tls,
+    RetryKey, Tls, appended_of,
 )
 from ._update import Update, listed
 from ._waits import blocking, finish, nested
@@ -296,15 +296,15 @@ class Client:
         limit: int = 0,
         upcast: bool = False,
         with_conflicts: bool = False,
-        payloads_required: bool | None = None,
+        payloads_required: bool = True,
     ) -> Generator[Event, None, None]:
         """Yields the existing events of a stream, a query, a category, or else of all streams. Limit 0 means all.
 
         With `upcast`, old events come in the newest form of their schema. `types` matches old and new types.
         With `with_conflicts`, each event that has concurrent events has an `outcome`.
 
-        If the region does not hold a payload, `payloads_required=True` raises `Withheld` at that event, and False gives
-        a placeholder. By default, only the client's own region may send placeholders.
+        If the region does not hold a payload, this raises `Withheld` at that event. `payloads_required=False` gives a
+        placeholder instead.
         """
         request = _selection(stream, category, types, order)
         request.max_events = limit
@@ -318,7 +318,7 @@ class Client:
 
     def read_with_cursor(
         self, stream: str | EventQuery, *, cursor: bytes | None = None, from_revision: int | None = None,
-        limit: int = 0, upcast: bool = False, payloads_required: bool | None = None, backwards: bool = False,
+        limit: int = 0, upcast: bool = False, payloads_required: bool = True, backwards: bool = False,
     ) -> tuple[list[Event], bytes]:
         """Returns the events of a stream or a query, and the cursor after them, even if there are none.
 
@@ -349,7 +349,7 @@ class Client:
         upcast: bool = False,
         with_conflicts: bool = False,
         with_health: bool = False,
-        payloads_required: bool | None = None,
+        payloads_required: bool = True,
         from_end: bool = False,
         without_losers: bool = False,
         with_truncations: bool = False,
@@ -380,8 +380,8 @@ class Client:
             request.end.SetInParent()
         attempts = self._calls.attempts(timeout=math.inf)
         health = Health()
-        method = _reading(request, attempts, payloads_required)
-        frames = self._calls.stream(method, request, attempts, endless=True, gaps=with_health)
+        request.payloads_required = payloads_required is not False
+        frames = self._calls.stream(lambda node: node.events.Read, request, attempts, endless=True, gaps=with_health)
         for frame in frames:
             if frame is None:
                 health.lost(str(attempts.failure))
@@ -627,6 +627,7 @@ class Client:
         """Keeps the payloads of new events of a category in these regions.
 
         If other regions hold earlier events, this raises `Invalid`. With `keep_existing`, those events stay there.
+        It raises `RegionsShort` unless all regions have confirmed the rule.
         """
         request = residency_pb2.SetResidencyRequest(
             category=category, regions=texts("regions", regions), keep_existing=keep_existing
@@ -654,12 +655,13 @@ class Client:
         return Classes(self._calls)
 
     def _read(
-        self, request: events_pb2.ReadRequest, payloads_required: bool | None, ends: list[bytes] | None = None
+        self, request: events_pb2.ReadRequest, payloads_required: bool, ends: list[bytes] | None = None
     ) -> Generator[Event, None, None]:
         """Yields the events of a request, and keeps the place after them in it. A backward cursor goes to `ends`."""
         # Revisions and regional positions differ between regions. Cursors and global positions do not.
         attempts = self._calls.attempts(only=self._calls.regions.own if request.HasField("revision") else None)
-        for frame in self._calls.stream(_reading(request, attempts, payloads_required), request, attempts):
+        request.payloads_required = payloads_required is not False
+        for frame in self._calls.stream(lambda node: node.events.Read, request, attempts):
             _logged_gap(frame)
             events = list(map(event_of, frame.batch.events))
             yield from events
@@ -702,22 +704,22 @@ class Client:
             except grpc.RpcError as error:
                 short = refusal_of(error).regions_short
                 if short.HasField("appended"):
-                    raise RegionsShort(self._appended(short.appended, tokens, attempts)) from None
+                    appended = self._appended(short.appended, tokens, attempts)
+                    raise RegionsShort(appended, short.missing, error.details() or "") from None
                 tokens = await self._calls.failed(error, attempts, tokens)
                 request.session_token = b"".join(tokens)
 
     def _appended(self, answer: events_pb2.AppendResponse, tokens: list[bytes], attempts: Attempts) -> Appended:
         attempts.answered()
-        revisions = {each.stream: each.last_revision for each in answer.revisions}
+        appended = appended_of(answer, attempts.region.name)
         first = answer.first
         # The token covers more than one origin after a retry, a condition, or a rule, which each shard writes.
         has_condition = attempts.key and attempts.key._request.expectations
-        if answer.repeated or has_condition or not first.seq or any(stream.startswith("$") for stream in revisions):
+        if answer.repeated or has_condition or not first.seq or any(stream.startswith("$") for stream in appended.revisions):
             self._calls.session.add(answer.session_token, tokens)
         else:
             self._calls.session.add_append(answer.session_token, tokens, first.origin.SerializeToString(), first.seq)
-        region = attempts.region.name
-        return Appended(revisions, answer.position, answer.regions, answer.repeated, region, tuple(answer.inserted))
+        return appended
 
 
 _STEPS_OF_OPERATE = [Client.prepare, Client.append]
@@ -725,15 +727,6 @@ _STEPS_OF_OPERATE = [Client.prepare, Client.append]
 
 def _texts_of(operations: Iterable[Mapping[str, Any]]) -> list[str]:
     return [_json.dumps(each, allow_nan=True) for each in operations]
-
-
-def _reading(request: events_pb2.ReadRequest, attempts: Attempts, payloads_required: bool | None) -> Method:
-    def method(node: Node) -> Any:
-        # A placeholder from a fallback region would move the cursor past a payload that the own region may hold.
-        request.payloads_required = attempts.is_away() if payloads_required is None else payloads_required
-        return node.events.Read
-
-    return method
 
 
 def _is_checked_here(request: events_pb2.AppendRequest) -> bool:

@@ -1,6 +1,7 @@
 """Errors of the client. No error is both `Refused` and `Unknown`."""
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from ._dots import Dot, LostEvents, dot_of, lost_of
@@ -116,11 +117,16 @@ class Forgotten(Unknown):
 
 
 class RegionsShort(AnabranchError):
-    """The events were written, but fewer regions than requested hold them so far."""
+    """The events were written, but fewer regions than requested hold them so far.
 
-    def __init__(self, appended: Appended) -> None:
-        super().__init__(f"written, but so far only in {appended.regions} of the requested regions")
+    A deletion, a retention policy and a residency rule need further regions unasked. `missing` then names those that have not
+    confirmed the change. It is still on its way to them.
+    """
+
+    def __init__(self, appended: Appended, missing: Iterable[str] = (), message: str = "") -> None:
         self.appended = appended
+        self.missing = list(missing)
+        super().__init__(message if self.missing else f"written, but so far only in {appended.regions} of the requested regions")
 
 
 class Park(Exception):

@@ -242,6 +242,12 @@ class Appended:
     """Ids of the list elements that its operations have inserted."""
 
 
+def appended_of(answer: events_pb2.AppendResponse, region: str) -> Appended:
+    """Converts the answer of the region with this name."""
+    revisions = {each.stream: each.last_revision for each in answer.revisions}
+    return Appended(revisions, answer.position, answer.regions, answer.repeated, region, tuple(answer.inserted))
+
+
 @dataclass(frozen=True)
 class GivenUp:
     """Result of `Client.give_up`."""

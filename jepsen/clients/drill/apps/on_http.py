@@ -14,7 +14,7 @@ from service import OUTPUTS, SETTINGS, Json, ReadModel, booked, note, sale, serv
 
 TLS = ssl.create_default_context(cafile=SETTINGS["ca"])
 LOGIN = "Basic " + b64encode(f"{SETTINGS['user']}:{SETTINGS['password']}".encode()).decode()
-HEADERS = {"Authorization": LOGIN, "Anabranch-Fallback": "true"}
+HEADERS = {"Authorization": LOGIN}
 # Seconds until a region that is silent is left, and until it is tried again.
 PATIENCE = 3
 RETURN_AFTER = 10

@@ -63,7 +63,7 @@ func appendAndRead(ctx context.Context, store *api.DefaultAPIService) (cursor st
 		}
 	}
 
-	page := answer(store.ReadStream(ctx, "order-1").AnabranchLinearizable(true).AnabranchFallback(true).Execute())
+	page := answer(store.ReadStream(ctx, "order-1").AnabranchLinearizable(true).Execute())
 	for _, event := range page.Events {
 		fmt.Println("read", event.Type, string(must(json.Marshal(event.Data))))
 	}

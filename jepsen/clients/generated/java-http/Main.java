@@ -81,7 +81,7 @@ final class Main {
             }
         }
 
-        var read = APIReadStreamRequest.newBuilder().stream("order-1").anabranchLinearizable(true).anabranchFallback(true);
+        var read = APIReadStreamRequest.newBuilder().stream("order-1").anabranchLinearizable(true);
         var page = store.readStream(read.build());
         for (var event : page.getEvents()) {
             System.out.println("read " + event.getType() + " " + JSON.writeValueAsString(event.getData()));

@@ -249,7 +249,7 @@ impl Actor {
         let read = if self.home.is_multiple_of(2) {
             client.read_category(PAID)
         } else {
-            client.read_all()
+            client.read_all().payloads_required(false)
         };
         let limit = if self.home.is_multiple_of(2) { limit } else { 20 * limit };
         let page = read.order(order).from(from.clone()).limit(limit).collect_with_cursor();

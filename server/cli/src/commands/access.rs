@@ -166,7 +166,7 @@ pub async fn run(command: Command) -> Result<Exit> {
             // The call for changes would hash it again.
             anabranch_procedures::partitions::append(&client, change.event().into()).await?;
             println!("{change}");
-            Ok(regions.wait(&client, true).await)
+            Ok(regions.wait(&client).await)
         }
         Command::Password { name, scram: None, connect } => {
             let setting = Setting::Password(new_password(&name)?);
@@ -259,10 +259,7 @@ async fn change(Changing { regions, connect }: &Changing, changes: Vec<Change>) 
     let client = connect.client().await?;
     client.change_access(changes.clone()).await.map_err(explain)?;
     changes.iter().for_each(|change| println!("{change}"));
-    // A new password takes the old one away.
-    let takes_away =
-        |change: &Change| change.removed || matches!(change.setting, Setting::Password(_));
-    Ok(regions.wait(&client, changes.iter().any(takes_away)).await)
+    Ok(regions.wait(&client).await)
 }
 
 /// Removes settings that exist. A typing mistake must not look as if a permission was gone.

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anabranch_client::{AppendError, Appended, Expect, Refusal, Regions, event};
+use anabranch_client::{AppendError, Appended, Expect, ReadError, Refusal, Regions, Unconfirmed, event};
 use anabranch_server::config::Span;
 use anyhow::{Context, Result, bail};
 use serde_json::json;
@@ -178,7 +178,10 @@ pub fn tell_inserted(
             print(stream, &appended, inserted, as_json);
             Ok(Exit::Done)
         }
-        Err(AppendError::RegionsShort { wanted, reached, appended }) => {
+        Err(AppendError::RegionsShort { wanted, reached, missing, .. }) if !missing.is_empty() => {
+            Err(ReadError::Unconfirmed(Unconfirmed { wanted, reached, missing }).into())
+        }
+        Err(AppendError::RegionsShort { wanted, reached, appended, .. }) => {
             print(stream, &appended, inserted, as_json);
             bail!(
                 "the event was written, but only {reached} of {wanted} regions have confirmed it \

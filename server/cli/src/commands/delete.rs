@@ -47,5 +47,5 @@ pub async fn run(
     };
     let closed = if tombstone { ", and closed for good" } else { "" };
     println!("{} is deleted before revision {before}{closed}", clean(&stream));
-    Ok(regions.wait(&client, true).await)
+    Ok(regions.wait(&client).await)
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anabranch_client::AppendError;
 use anabranch_proto::v1::ErasureResponse;
 use anyhow::Result;
 use tokio::time::{Instant, sleep};
@@ -35,8 +36,12 @@ pub struct Args {
 /// Forgets the subject, and prints the receipt.
 pub async fn run(Args { subject, check, wait, connect }: Args) -> Result<Exit> {
     let client = connect.client().await?;
-    if !check && let failed @ Err(_) = client.forget(&subject).await {
-        return tell(&subject, failed, false);
+    // The receipt names the regions that are missing.
+    if !check
+        && let Err(error) = client.forget(&subject).await
+        && !matches!(error, AppendError::RegionsShort { .. })
+    {
+        return tell(&subject, Err(error), false);
     }
     let until = Instant::now() + Duration::from_secs(wait.into());
     loop {

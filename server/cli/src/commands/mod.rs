@@ -183,8 +183,16 @@ pub fn main() -> ExitCode {
         // An unusable value counts as wrong usage, in a flag, a variable or a file.
         let is_usage =
             |error: &(dyn Error + 'static)| error.is::<ConfigError>() || error.is::<WrongUsage>();
-        let usage = error.chain().any(is_usage);
-        if usage { Exit::Usage.into() } else { Exit::Failed.into() }
+        let is_on_its_way = |error: &(dyn Error + 'static)| {
+            matches!(error.downcast_ref(), Some(anabranch_client::ReadError::Unconfirmed(_)))
+        };
+        if error.chain().any(is_usage) {
+            Exit::Usage.into()
+        } else if error.chain().any(is_on_its_way) {
+            Exit::Unknown.into()
+        } else {
+            Exit::Failed.into()
+        }
     })
 }
 

@@ -84,8 +84,9 @@ pub struct Choice {
     /// Convert old events to their newest version, with the upcasters of their schema
     #[arg(long)]
     pub upcast: bool,
-    /// Fail at an event whose payload this region does not hold, instead of showing a placeholder
-    #[arg(long)]
+    /// Fail at an event whose payload this region does not hold. With `false`, show a placeholder
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "true", default_missing_value = "true")]
     pub payloads_required: bool,
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anabranch_client::{Client, ResidencyError, ResidencyRule};
+use anabranch_client::{Client, ReadError, ResidencyError, ResidencyRule};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -63,7 +63,7 @@ pub struct Set {
     #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u32>, num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "30", default_value = "30")]
     wait: u32,
-    /// Do not wait. A region sends its payloads everywhere until it has the rule
+    /// Succeed although the rule is not confirmed. A region sends its payloads everywhere until it has the rule
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
     /// Print the result as JSON
@@ -94,7 +94,11 @@ pub async fn run(command: Command) -> Result<Exit> {
 async fn set(args: &Set) -> Result<()> {
     let client = args.connect.client().await?;
     let regions = args.regions.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
-    client.set_residency(&args.category, regions).keep_existing(args.keep_existing).await?;
+    match client.set_residency(&args.category, regions).keep_existing(args.keep_existing).await {
+        // The command can wait for longer than a call.
+        Err(ResidencyError::Unknown(ReadError::Unconfirmed(_))) => {}
+        set => set?,
+    }
     let deadline = Instant::now() + Duration::from_secs(args.wait.into());
     let rule = loop {
         let rules = client.residency().await.context("the rule is set, but cannot be shown")?;

@@ -1,4 +1,4 @@
-//! `--regions`, for the commands whose change must not be lost with one region.
+//! `--regions`, for a change that is to be in more regions than the node waits for.
 
 use std::time::Duration;
 
@@ -10,32 +10,20 @@ use super::print::clean;
 
 /// Longest wait for the regions that the user has asked for.
 const ASKED_WITHIN: Duration = Duration::from_secs(30);
-/// Longest wait for a second region before a warning.
-const USUAL_WITHIN: Duration = Duration::from_secs(3);
 
 /// Regions that must have a change
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Wanted {
-    /// Wait until this many regions have the change; exit with code 3 if they do not within 30 s. By default, the
-    /// command warns if a change that takes something away stays in one region
+    /// Wait until this many regions have the change; exit with code 3 if they do not within 30 s. A deletion always
+    /// needs a second region, and a revocation needs all
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     regions: Option<u16>,
 }
 
 impl Wanted {
     /// Waits for the change that `client` has made.
-    pub async fn wait(self, client: &Client, takes_away: bool) -> Exit {
-        let Some(wanted) = self.regions.map(usize::from) else {
-            if takes_away
-                && let Ok(Spread { holding: 1, regions: 2.. }) =
-                    await_regions(client, 2, USUAL_WITHIN).await
-            {
-                eprintln!(
-                    "warning: only one region has this change so far. If that region is lost, the change is lost too"
-                );
-            }
-            return Exit::Done;
-        };
+    pub async fn wait(self, client: &Client) -> Exit {
+        let Some(wanted) = self.regions.map(usize::from) else { return Exit::Done };
         let problem = match await_regions(client, wanted, ASKED_WITHIN).await {
             Ok(Spread { holding, .. }) if holding >= wanted => return Exit::Done,
             Ok(Spread { holding, regions }) => {

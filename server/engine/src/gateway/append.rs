@@ -187,11 +187,22 @@ impl Gateway {
     #[anabranch_base::boxed]
     pub async fn append(&self, call: Call, append: Append) -> Result<Appended, Failed> {
         let span = self.traces().begin("append", append.trace);
-        let result = match destination(&append.submission, call.shard, self.shards().count()) {
-            Ok(Destination::One(shard)) => self.admit(shard, call, append, span.as_ref()).await,
-            Ok(Destination::Every) => Box::pin(self.append_rule(call, append, span.as_ref())).await,
-            Err(invalid) => Err(invalid.into()),
+        let appending = async {
+            let to = destination(&append.submission, call.shard, self.shards().count())?;
+            let confirmation = self.confirmation_of(&call, &append);
+            let appended = match to {
+                Destination::One(shard) => self.admit(shard, call, append, span.as_ref()).await?,
+                Destination::Every => Box::pin(self.append_rule(call, append, span.as_ref())).await?,
+            };
+            if let Some(confirmation) = confirmation
+                && let Err(why) = self.await_in_force(confirmation, to, &appended.token.context).await
+            {
+                let appended = Box::new(Appended { regions: why.reached, ..appended });
+                return Err(AppendError::Unconfirmed { why, appended }.into());
+            }
+            Ok(appended)
         };
+        let result: Result<_, Failed> = appending.await;
         if let Some(span) = &span {
             trace_outcome(span, &result);
         }

@@ -43,6 +43,14 @@ pub enum AppendError {
         /// The append, which stays written.
         appended: Box<Appended>,
     },
+    /// It was written, but it takes something away, and is not in force yet.
+    #[error("{why}")]
+    Unconfirmed {
+        /// Regions that are missing.
+        why: anabranch_core::refusal::Unconfirmed,
+        /// The append, which stays written.
+        appended: Box<Appended>,
+    },
     /// It may have been written. Retry with the same producer sequence or event ids.
     #[error("{why}")]
     Unknown {

@@ -44,6 +44,7 @@ mod groups;
 mod hand_over;
 mod health;
 mod ids;
+mod in_force;
 mod kafka_groups;
 mod neighbours;
 pub mod outcomes;

@@ -10,7 +10,7 @@ use anabranch_base::traces::TraceParent;
 use anabranch_core::event::{Event, EventId, ProducerTag, Request};
 use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Record};
 use anabranch_core::query::{Condition, drop_condition};
-use anabranch_core::refusal::Invalid;
+use anabranch_core::refusal::{Invalid, Unconfirmed};
 use anabranch_core::sequencer::{Expectation, Submission};
 use anabranch_core::{Refusal, SessionToken, Stamp};
 use anabranch_proto::convert::{
@@ -253,8 +253,11 @@ impl From<AppendError> for Status {
             }
             AppendError::RegionsShort { wanted, reached, appended: known } => {
                 let appended = Some(appended(*known));
-                let short = refusal::RegionsShort { wanted, reached, appended };
+                let short = refusal::RegionsShort { wanted, reached, appended, missing: Vec::new() };
                 refused(Code::DeadlineExceeded, words, Reason::RegionsShort(short))
+            }
+            AppendError::Unconfirmed { why, appended: known } => {
+                unconfirmed(why, Some(appended(*known)))
             }
             AppendError::Unknown { doubt, waited, .. } => {
                 let code = match doubt {
@@ -266,6 +269,14 @@ impl From<AppendError> for Status {
             }
         }
     }
+}
+
+/// Returns the status for a change that is not in force yet.
+pub fn unconfirmed(why: Unconfirmed, appended: Option<v1::AppendResponse>) -> Status {
+    let words = why.to_string();
+    let Unconfirmed { wanted, reached, missing } = why;
+    let short = refusal::RegionsShort { wanted, reached, appended, missing };
+    refused(Code::DeadlineExceeded, words, Reason::RegionsShort(short))
 }
 
 /// Reads the status by which a node, or another region, says that it has not acknowledged an append.
@@ -281,7 +292,7 @@ pub fn read_failed(status: &Status) -> Failed {
         Some(Reason::Forgotten(refusal::Forgotten { until_unix_ms })) => {
             AppendError::Forgotten { until_unix_ms }
         }
-        Some(Reason::RegionsShort(refusal::RegionsShort { wanted, reached, appended })) => {
+        Some(Reason::RegionsShort(refusal::RegionsShort { wanted, reached, appended, .. })) => {
             match appended.map(read_appended) {
                 Some(Ok(appended)) => {
                     AppendError::RegionsShort { wanted, reached, appended: Box::new(appended) }

@@ -354,7 +354,7 @@ impl<'a> Fold<'a> {
     /// Returns the stream's revision, if it has exactly the events of the file. Otherwise a correction would undo
     /// what others have written.
     async fn last_revision(&self, client: &Client, stream: &str) -> Result<u64, Unequal> {
-        let mut events = client.read_stream(stream).events();
+        let mut events = client.read_stream(stream).payloads_required(false).events();
         let mut ids = Ids::default();
         let mut revision = None;
         while let Some(event) = events.next().await.transpose()? {

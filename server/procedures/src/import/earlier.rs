@@ -119,10 +119,10 @@ impl Earlier {
         remarks: &Remarks,
     ) -> Result<()> {
         let is_small = events / EVENTS_OF_A_CALL < self.streams.len() as u64;
-        if !(is_small && self.try_read(client.read_all()).await?) {
+        if !(is_small && self.try_read(client.read_all().payloads_required(false)).await?) {
             let mut denied = 0;
             for stream in Vec::from_iter(self.streams.keys().cloned()) {
-                denied += u64::from(!self.try_read(client.read_stream(stream)).await?);
+                denied += u64::from(!self.try_read(client.read_stream(stream).payloads_required(false)).await?);
             }
             remarks.count(denied, "streams may not be read; lines that have moved since an earlier import are added to them again");
         }

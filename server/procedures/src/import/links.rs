@@ -79,7 +79,7 @@ impl Links {
         }
         for (stream, targets) in &mut self.0 {
             if targets.places.values().any(Option::is_none) {
-                let mut events = client.read_stream(stream).events();
+                let mut events = client.read_stream(stream).payloads_required(false).events();
                 while let Some(event) = events.next().await.transpose()? {
                     targets.place(event.id(), event.revision, event.id());
                 }

@@ -83,7 +83,7 @@ pub(crate) async fn marks_in(
 ) -> Result<Vec<Mark>> {
     let from =
         From::Cursor(Cursor { order: Order::Regional, context: up_to(holds, origin, after) });
-    let mut events = client.read_all().with_copies().from(from).events();
+    let mut events = client.read_all().with_sources().with_copies().from(from).events();
     let mut marks: Vec<Mark> = Vec::new();
     while marks.last().is_none_or(|(seq, ..)| *seq < end)
         && let Some(event) = events.next().await.transpose()?

@@ -49,6 +49,7 @@ async fn sides(data: &Data, stream: &str, runs: Vec<&EventRun>) -> Vec<Value> {
         from: Some(From::UnixMs(Stamp(first).unix_ms())),
         direction: Direction::Forwards as i32,
         max_events: EVENTS_READ,
+        payloads_required: Some(false),
         ..Default::default()
     };
     // Without the events, the page still says which ones they are.

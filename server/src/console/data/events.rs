@@ -67,6 +67,7 @@ pub(super) async fn events(data: Data, asked: Asked) -> Answer {
         target: Some(target),
         order: if is_global { Order::Global } else { Order::Regional } as i32,
         direction: Direction::Backwards as i32,
+        payloads_required: Some(false),
         from: Some(from),
         filter: Some(Filter {
             types: Vec::from_iter(Some(asked.text("type")).filter(|name| !name.is_empty())),

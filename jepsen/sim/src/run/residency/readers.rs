@@ -18,7 +18,7 @@ impl Actor {
         let mut from = From::Start;
         while self.stage() == Stage::Work {
             let region = self.any_region();
-            let read = self.connect(region).read_category(category).payloads_required(true);
+            let read = self.connect(region).read_category(category);
             let mut events = read.from(from.clone()).timeout(4 * PAUSE).events();
             while let Some(Ok(event)) = events.next().await {
                 self.search(region, &event);

@@ -214,7 +214,7 @@ impl Copy {
         self.flush().await?;
         let found = self
             .client
-            .read_stream(&event.stream)
+            .read_stream(&event.stream).payloads_required(false)
             .from(From::Revision(revision))
             .limit(1)
             .collect()
@@ -321,7 +321,7 @@ fn new_event(one: &Event) -> NewEvent {
 }
 
 async fn last_of(client: &Client, stream: &str) -> Result<Option<anabranch_client::Event>> {
-    Ok(client.read_stream(stream).backwards().limit(1).collect().await?.pop())
+    Ok(client.read_stream(stream).payloads_required(false).backwards().limit(1).collect().await?.pop())
 }
 
 /// Returns true if the stream is closed for good here.
@@ -353,7 +353,7 @@ async fn origins(to: &Connect) -> Result<Vec<Origin>> {
 
 /// Returns the old position of the last copy, if this KurrentDB still has that event there.
 async fn last_position(source: &Source, client: &Client) -> Result<Option<wire::Position>> {
-    let mut events = client.read_all().backwards().events();
+    let mut events = client.read_all().payloads_required(false).backwards().events();
     while let Some(here) = events.next().await.transpose()? {
         let Some((commit, prepare)) =
             here.metadata.get(IMPORTED_FROM).and_then(|text| text.split_once('/'))

@@ -98,7 +98,7 @@ final class Appender {
         }).thenApply(written -> {
             Appended appended = accept(written.answer(), key.request, tokens, attempts.region);
             if (written.isShort()) {
-                throw new RegionsShortException(appended);
+                throw new RegionsShortException(appended, written.missing());
             }
             return appended;
         });

@@ -115,7 +115,7 @@ public final class ClientBuilder {
         CallCredentials login = authorization == null ? null : new Login(authorization, threads.pool);
         List<Region> all = new ArrayList<>();
         named.forEach((name, endpoints) -> all.add(new Region(name, endpoints, endpoints.stream()
-                .map(each -> new Node(channel(URI.create(each)), login, named.size() > 1, threads)).toList())));
+                .map(each -> new Node(channel(URI.create(each)), login, threads)).toList())));
         threads.timer.scheduleWithFixedDelay(() -> all.forEach(region -> region.nodes.forEach(Node::tend)),
                 Node.TEND_EVERY, Node.TEND_EVERY, TimeUnit.NANOSECONDS);
         var session = new Session(ByteString.EMPTY);

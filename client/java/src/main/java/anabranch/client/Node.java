@@ -24,9 +24,6 @@ final class Node {
     /** Time between two calls of {@link #tend}. */
     static final long TEND_EVERY = 250 * Times.MILLISECOND;
     private static final long CONNECT_WITHIN = 5 * Times.SECOND;
-    /** A removed region refuses a call with this header, because it would show lost events and no new ones. */
-    private static final Metadata.Key<String> FALLBACK =
-            Metadata.Key.of("anabranch-fallback", Metadata.ASCII_STRING_MARSHALLER);
     /** This call needs no log-in and no disk, so a busy node answers it too. */
     private static final MethodDescriptor<Empty, Empty> HEALTH_CHECK = MethodDescriptor.newBuilder(
                     ProtoUtils.marshaller(Empty.getDefaultInstance()),
@@ -40,7 +37,6 @@ final class Node {
     volatile String region;
     private final ManagedChannel channel;
     private final CallCredentials login;
-    private final boolean hasFallbacks;
     private long unconnectedFor;
 
     /** Receiver of the answers of a call. It runs in a network thread, so it must not block. */
@@ -57,10 +53,9 @@ final class Node {
         }
     }
 
-    Node(ManagedChannel channel, CallCredentials login, boolean hasFallbacks, Threads threads) {
+    Node(ManagedChannel channel, CallCredentials login, Threads threads) {
         this.channel = channel;
         this.login = login;
-        this.hasFallbacks = hasFallbacks;
         this.appends = new SharedAppends(this, threads);
     }
 
@@ -83,9 +78,6 @@ final class Node {
                 .withStreamTracerFactory(tracer);
         if (limit < Times.FOREVER) {
             options = options.withDeadlineAfter(limit, TimeUnit.NANOSECONDS);
-        }
-        if (hasFallbacks) {
-            headers.put(FALLBACK, "true");
         }
         // The caller may serve a gRPC call of its own, whose end must not cancel a call that others share.
         Context outer = Context.ROOT.attach();

@@ -6,17 +6,14 @@ import anabranch.v1.Order;
 import anabranch.v1.ReadRequest;
 import com.google.protobuf.ByteString;
 import java.util.List;
-import java.util.Optional;
 
 /** Immutable selection of events, for a read or a subscription. Each method returns a changed copy. */
 public final class Read {
     final ReadRequest request;
-    final Optional<Boolean> requiresPayloads;
     final boolean hasHealth;
 
-    private Read(ReadRequest.Builder request, Optional<Boolean> requiresPayloads, boolean hasHealth) {
+    private Read(ReadRequest.Builder request, boolean hasHealth) {
         this.request = request.build();
-        this.requiresPayloads = requiresPayloads;
         this.hasHealth = hasHealth;
     }
 
@@ -87,23 +84,23 @@ public final class Read {
     }
 
     /**
-     * Chooses between {@link WithheldException} and a placeholder, for a payload that the region does not hold. By
-     * default, only the client's own region may send placeholders.
+     * Chooses between {@link WithheldException} and a placeholder, for a payload that the region does not hold. The
+     * default is the exception.
      */
     public Read payloadsRequired(boolean required) {
-        return new Read(request.toBuilder(), Optional.of(required), hasHealth);
+        return with(request.toBuilder().setPayloadsRequired(required));
     }
 
     /** Lets the batches of a subscription tell if the region is cut off. Empty ones then come while no node answers. */
     public Read withHealth() {
-        return new Read(request.toBuilder(), requiresPayloads, true);
+        return new Read(request.toBuilder(), true);
     }
 
     private static Read of(ReadRequest.Builder request) {
-        return new Read(request, Optional.empty(), false);
+        return new Read(request.setPayloadsRequired(true), false);
     }
 
     private Read with(ReadRequest.Builder changed) {
-        return new Read(changed, requiresPayloads, hasHealth);
+        return new Read(changed, hasHealth);
     }
 }

@@ -34,11 +34,8 @@ final class Reader {
         // Revisions and regional positions differ between regions. Cursors and global positions do not.
         Region only = request.hasRevision() ? calls.regions().own : null;
         attempts = calls.attempts(task, only, request.getFollow() ? Times.FOREVER : calls.timeout());
-        frames = new Frames<>(calls, attempts, EventsGrpc.getReadMethod(), token -> {
-            // A placeholder from a fallback region would move the cursor past a payload that the own region may hold.
-            request.setPayloadsRequired(read.requiresPayloads.orElse(attempts.isAway()));
-            return request.setSessionToken(token).build();
-        }, ReadResponse::getSessionToken);
+        frames = new Frames<>(calls, attempts, EventsGrpc.getReadMethod(),
+                token -> request.setSessionToken(token).build(), ReadResponse::getSessionToken);
         frames.isEndless = request.getFollow();
         frames.gap = read.hasHealth && request.getFollow() ? GAP : null;
     }

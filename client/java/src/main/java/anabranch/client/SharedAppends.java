@@ -46,7 +46,7 @@ final class SharedAppends {
     private volatile long refusedAt = System.nanoTime() - REFUSED_FOR;
 
     /** Append that a node has written, perhaps in too few regions. */
-    record Written(AppendResponse answer, boolean isShort) {}
+    record Written(AppendResponse answer, boolean isShort, List<String> missing) {}
 
     private record Waiting(AppendRequest request, CompletableFuture<AppendResponse> answer) {}
 
@@ -66,9 +66,10 @@ final class SharedAppends {
             running.decrementAndGet();
             hasSucceeded = error == null;
             if (error == null) {
-                written.complete(new Written(appended, false));
+                written.complete(new Written(appended, false, List.of()));
             } else if (error instanceof Failure failure && failure.refusal.getRegionsShort().hasAppended()) {
-                written.complete(new Written(failure.refusal.getRegionsShort().getAppended(), true));
+                var tooFew = failure.refusal.getRegionsShort();
+                written.complete(new Written(tooFew.getAppended(), true, tooFew.getMissingList()));
             } else {
                 written.completeExceptionally(error);
             }
