@@ -176,9 +176,12 @@ impl Failure {
                 });
                 let (wanted, reached, missing) = (short.wanted, short.reached, short.missing);
                 match appended {
-                    Ok(appended) => {
-                        Self::Final(AppendError::RegionsShort { wanted, reached, missing, appended })
-                    }
+                    Ok(appended) => Self::Final(AppendError::RegionsShort {
+                        wanted,
+                        reached,
+                        missing,
+                        appended,
+                    }),
                     // It was written, but where is not told: the retry's answer tells.
                     Err(()) => Self::NoAnswer(status),
                 }

@@ -96,7 +96,8 @@ pub use anabranch_core::cursor::Cursor;
 pub use anabranch_core::event::{Holders, ProducerTag};
 pub use anabranch_core::groups::{GroupRefused, Why as GroupRefusal};
 pub use anabranch_core::refusal::{
-    ConditionFailed, Inactive, Invalid, Refusal, TimerState, Unconfirmed, Withheld, WriteLost, WrongRevision,
+    ConditionFailed, Inactive, Invalid, Refusal, TimerState, Unconfirmed, Withheld, WriteLost,
+    WrongRevision,
 };
 pub use anabranch_core::retention::{RetentionPolicy, Rule, Scope};
 pub use anabranch_core::shard::shard_of;

@@ -106,6 +106,15 @@ pub enum ProjectionError {
         /// Time that was spent waiting.
         waited: Duration,
     },
+    /// An event has a subject, but the projection would keep its rows after the subject is forgotten.
+    #[error(
+        "an event of {stream} has a subject, whose rows must be erased if it is forgotten; implement `forget`, and call \
+         `with_forgetting`"
+    )]
+    CannotForget {
+        /// Stream of the event.
+        stream: String,
+    },
 }
 
 /// Keeps a [`ReadModel`] up to date. Each event changes it exactly once.
@@ -181,6 +190,8 @@ impl Projection {
         Self { give_up_after: Some(patience), ..self }
     }
     /// Calls [`ReadModel::forget`] for each forgotten subject. This needs the permission `read $forgotten`.
+    ///
+    /// Without it, the projection stops at the first event that has a subject.
     pub fn with_forgetting(self) -> Self {
         Self { rows: Settings { forgets: true, ..self.rows }, ..self }
     }

@@ -272,7 +272,12 @@ async fn durable_in_too_few_regions_is_neither_refused_nor_unknown() {
         session_token: token(&[("us", 7)]),
         ..Default::default()
     };
-    let short = refusal::RegionsShort { wanted: 2, reached: 1, appended: Some(appended), missing: Vec::new() };
+    let short = refusal::RegionsShort {
+        wanted: 2,
+        reached: 1,
+        appended: Some(appended),
+        missing: Vec::new(),
+    };
     let status = refused(Code::DeadlineExceeded, "short", Reason::RegionsShort(short));
     node.on_append(Answer::Refuse(status));
     let client = client(&[&node]);

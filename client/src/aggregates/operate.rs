@@ -306,6 +306,9 @@ fn refusal(error: ReadError) -> AppendError {
         ReadError::Malformed { problem } => {
             AppendError::Rejected { code: Code::Internal, message: problem.to_string() }
         }
+        ReadError::Unconfirmed(why) => {
+            AppendError::Rejected { code: Code::DeadlineExceeded, message: why.to_string() }
+        }
         long @ ReadError::LongNumber { .. } => AppendError::invalid("value", long.to_string()),
     }
 }

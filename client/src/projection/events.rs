@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anabranch_core::atlas::access::FORGOTTEN;
 use anabranch_core::refusal::WriteLost;
-use anabranch_core::subject::STREAM_PREFIX;
+use anabranch_core::subject::{STREAM_PREFIX, SUBJECT};
 use anabranch_core::{Cursor, ReadOrder, SessionToken};
 use anabranch_proto::v1::WorkerProblem;
 use futures_util::{FutureExt, TryStreamExt};
@@ -200,6 +200,12 @@ impl<'a, M: ReadModel> Follower<'a, M> {
     async fn commit(&mut self, new: Place, events: &[Event]) -> Result<(), Halt<M::Error>> {
         if let Some(first) = events.first() {
             self.of.monitor.behind_since(first.stamp.unix_ms());
+        }
+        let has_subject = |one: &&Event| one.metadata.contains_key(SUBJECT) && !one.is_forgotten();
+        if let Some(event) = events.iter().find(has_subject).filter(|_| !self.of.rows.forgets) {
+            self.of.monitor.show(event.problem("the event has a subject; call `with_forgetting`"));
+            let stream = event.stream.clone();
+            return Err(M::Error::from(ProjectionError::CannotForget { stream }).into());
         }
         self.begin(&new).await?;
         let mut failed = false;

@@ -120,6 +120,11 @@ export class EventCopy<C extends Connection> extends Copy<C> {
 
   /** Applies a batch, and adds the events that it has left out to `failures`. */
   private *apply(events: Event[], failures: Failed[]): Steps {
+    const personal = !this.options.forget && events.find(({ metadata }) => "$subject" in metadata && !("$forgotten" in metadata));
+    if (personal) {
+      const error = new Error(`${described(personal)} has a subject, whose rows must be erased if it is forgotten; pass \`forget\``);
+      throw new Failed(error, "apply", described(personal), personal, "by passing `forget`, because the event has a subject");
+    }
     if ((this.options.onError ?? "stop") === "stop") return yield* this.applyAll(events);
     // A savepoint for each event is slow, so only a batch that has failed gets them.
     if (!(yield* this.attempt(events))) return;

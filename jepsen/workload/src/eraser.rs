@@ -23,7 +23,10 @@ pub(crate) async fn run(mut home: Home, nth: u32, forgets: bool) {
     let bytes_max = if home.plan.mix.churners == 0 { 4_000 } else { 100 };
     while !home.stopped() {
         if let Some((category, Ok(rule))) = rules.last()
-            && client.set_retention(Scope::Category((*category).to_owned()), *rule).await.is_ok()
+            && crate::unless_unconfirmed(
+                client.set_retention(Scope::Category((*category).to_owned()), *rule).await,
+            )
+            .is_ok()
         {
             rules.pop();
         }

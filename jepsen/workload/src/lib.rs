@@ -230,3 +230,16 @@ fn writers(home: &Home, surging: watch::Receiver<bool>) -> JoinSet<()> {
     writers.spawn(surge::run(home.clone(), surging));
     writers
 }
+
+/// Takes a change for done that is stored, although too few regions have confirmed it so far.
+///
+/// # Errors
+/// Any other failure.
+pub fn unless_unconfirmed(
+    changed: Result<(), anabranch_client::ReadError>,
+) -> Result<(), anabranch_client::ReadError> {
+    match changed {
+        Err(anabranch_client::ReadError::Unconfirmed(_)) => Ok(()),
+        other => other,
+    }
+}

@@ -7,7 +7,7 @@ use std::path::Path;
 const ORDER: &str = "
     opaque planted errors codec json durations stamp format id context twins system lww
     happened fingerprint event query subject timer submission chain signature digest bundle signing
-    declared aggregate rights conflict class prepared groups limits refusal cursor feed residency topic retention atlas
+    declared aggregate rights conflict class prepared groups limits refusal names cursor feed residency topic retention atlas
     command region claim order compare import kafka purge sequencer shard";
 /// The root, and the modules that only tests have.
 const EXEMPT: [&str; 4] = ["lib", "layers", "recorded", "sample"];

@@ -46,6 +46,7 @@ pub mod kafka;
 mod layers;
 pub mod limits;
 pub mod lww;
+pub mod names;
 pub mod opaque;
 pub mod order;
 pub mod planted;

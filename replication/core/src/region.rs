@@ -34,6 +34,7 @@ mod finality;
 mod groups;
 mod in_force;
 mod membership;
+mod policies;
 mod renewal;
 mod requests;
 mod residency;

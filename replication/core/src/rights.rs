@@ -52,6 +52,14 @@ pub(crate) fn only_moves(event: Written<'_>) -> bool {
             .is_ok_and(|sent| sent.operations.iter().all(moves))
 }
 
+/// Returns the payload of a change of rights without its operations on other fields, if it has some.
+pub fn without_other_fields(payload: &[u8]) -> Option<String> {
+    let mut sent = Operations::from_json(payload).ok()?;
+    let all = sent.operations.len();
+    sent.operations.retain(|one| one.action.is_about_rights());
+    (sent.operations.len() < all).then(|| sent.to_json())
+}
+
 /// The parts of an event that rights depend on.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Written<'a> {

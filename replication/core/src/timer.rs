@@ -18,6 +18,7 @@ use crate::event::{Event, EventId};
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 use crate::subject::SUBJECT;
+use crate::system::is_marker;
 
 /// Beginning of the names of these streams.
 pub const PREFIX: &str = "$timer-";
@@ -175,13 +176,19 @@ impl Event {
     /// Returns the largest number of timers that this event cancels if they wait.
     #[inline]
     pub fn may_cancel(&self) -> usize {
-        match parts(&self.stream)
-            .filter(|(_, id)| *id == ANY)
-            .and_then(|_| self.metadata.get(CANCEL_KEY))
-        {
+        match self.cancels_in().and_then(|_| self.metadata.get(CANCEL_KEY)) {
             Some(id) if id == ANY => CANCELLED_MAX,
             Some(_) => 1,
             None => 0,
+        }
+    }
+
+    /// Returns the stream whose timers the [`CANCEL_KEY`] of this event names, if this is a record with the id [`ANY`] or a deletion.
+    #[inline]
+    pub fn cancels_in(&self) -> Option<&str> {
+        match parts(&self.stream) {
+            Some((stream, id)) => (id == ANY).then_some(stream),
+            None => is_marker(&self.kind).then_some(&*self.stream),
         }
     }
 

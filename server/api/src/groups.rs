@@ -15,6 +15,7 @@ use anabranch_core::event::category;
 use anabranch_core::groups::{
     self, Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, UNLIMITED, Why,
 };
+use anabranch_core::names::Categories;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Cursor, Dot, Event, Refusal, RegionName, SessionToken};
 use anabranch_engine::gateway::validate::{at_most, check_group};
@@ -366,11 +367,11 @@ impl Api {
         if filter.times.is_some() {
             return Err(invalid("filter", "selects by time, which a group cannot do", 0, 0));
         }
-        crate::read::check_category(&wire.category)?;
+        let (category, stream_prefixes) = streams_of(wire.category, filter.stream_prefixes)?;
         let settings = Settings {
-            category: wire.category,
+            category,
             types: filter.types,
-            stream_prefixes: filter.stream_prefixes,
+            stream_prefixes,
             is_regional: wire.regional,
             timeout: wire::duration(wire.timeout_ms.into()).unwrap_or(TIMEOUT_DEFAULT),
             attempts: if wire.attempts == 0 { UNLIMITED } else { wire.attempts },
@@ -499,6 +500,23 @@ pub fn is_repeat(error: &AppendError) -> bool {
         // The refusal has this form after it has come from another node.
         AppendError::Refused(Refusal::Invalid(wrong)) => wrong.field == "events.id",
         other => matches!(other, AppendError::Refused(Refusal::IdReused { .. })),
+    }
+}
+
+/// Returns the category and the prefixes of a group. A pattern becomes a prefix.
+fn streams_of(category: String, prefixes: Vec<String>) -> Result<(String, Vec<String>), Status> {
+    if category.is_empty() || category.starts_with('$') {
+        return crate::read::check_category(&category).map(|()| (category, prefixes));
+    }
+    match Categories::parse("category", &category).map_err(Failed::from)? {
+        Categories::One(_) => Ok((category, prefixes)),
+        Categories::Beginning("") => Ok((String::new(), prefixes)),
+        Categories::Beginning(start) if prefixes.is_empty() => {
+            Ok((String::new(), vec![start.to_owned()]))
+        }
+        Categories::Beginning(_) => {
+            Err(invalid("category", "is a pattern, so the group can have no stream prefixes", 0, 0))
+        }
     }
 }
 

@@ -59,7 +59,8 @@ pub(crate) fn request(call: &mut Call) -> Result<v1::ReadRequest, Failure> {
             end_unix_ms: query.time("before")?,
         }),
         upcast: query.flag("upcast")?,
-        payloads_required: query.choice("payloads_required", &[("true", true), ("false", false)])?,
+        payloads_required: query
+            .choice("payloads_required", &[("true", true), ("false", false)])?,
         with_conflicts: query.flag("conflicts")?,
         session_deadline_ms: query.wait_ms()?,
         session_token: call.session_token.clone(),

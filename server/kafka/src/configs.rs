@@ -3,7 +3,6 @@
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::{Code, Shape, category_of};
-use anabranch_core::retention::Scope;
 use anabranch_core::topic::{Configs, KNOWN, MIN_REGIONS, Settings, Values};
 
 use super::Kafka;
@@ -172,7 +171,7 @@ impl Kafka {
             let own = log_partitions(region, &name).map(|_| region.retention().topic(&name));
             let mut configs = own.map(|own| own.configs.clone()).unwrap_or_default();
             // A rule of the category applies too.
-            if let Some(age) = region.retention().rule(&Scope::Category(name)).max_age_ms
+            if let Some(age) = region.retention_of(&name).rule.max_age_ms
                 && own.and_then(|own| own.settings.retention_ms).is_none_or(|ms| age.get() < ms)
             {
                 configs.insert("retention.ms".to_owned(), age.to_string());

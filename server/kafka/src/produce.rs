@@ -418,7 +418,9 @@ impl From<AppendError> for Fault {
                 _ => Code::NotEnoughReplicas,
             },
             AppendError::Forgotten { .. } => Code::UnknownProducerId,
-            AppendError::RegionsShort { .. } | AppendError::Unconfirmed { .. } | AppendError::Unknown { .. } => Code::RequestTimedOut,
+            AppendError::RegionsShort { .. }
+            | AppendError::Unconfirmed { .. }
+            | AppendError::Unknown { .. } => Code::RequestTimedOut,
         };
         let fault = Self::new(code, &error);
         Self { outcome: outcome_of(&error.into()), ..fault }

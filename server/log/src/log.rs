@@ -15,7 +15,8 @@
 //! - `archive-cache/`: copies of ranges of the [archive](crate::archive). Derived.
 //! - `rewrite.new`: a segment that compaction or compression is writing.
 //! - `repair.new`: a segment that is to replace a damaged one.
-//! - `quarantine/`: files that Raft cut away, or that a crash left without content. Never read.
+//! - `quarantine/`: files that Raft cut away, or that a crash left without content. Never read, and emptied by
+//!   the next rewrite of a segment.
 
 use std::ops::Range;
 use std::path::Path;

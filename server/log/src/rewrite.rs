@@ -114,6 +114,8 @@ impl Rewrite {
     /// The disk failed. Readers then get either file, whole.
     pub(crate) fn finish(mut self) -> io::Result<()> {
         assert!(self.has_all(), "a rewrite keeps every record");
+        // Most logs have no quarantine. Otherwise the next rewrite tries again.
+        let _ = crate::roll::empty_quarantine(&*self.shared.disk, &self.shared.dir);
         if let Some(packer) = self.packer.take() {
             let (out, trailer) = packer.finish()?;
             self.write(&out)?;

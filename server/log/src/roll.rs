@@ -251,6 +251,12 @@ fn create(disk: &dyn Disk, dir: &Path, id: SegmentId) -> Result<Arc<dyn DiskFile
     Ok(file)
 }
 
+/// Removes the files of the quarantine. They may hold events that were written again, and deleted later.
+pub(crate) fn empty_quarantine(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    let aside = dir.join(QUARANTINE);
+    disk.list(&aside)?.iter().try_for_each(|name| disk.remove(&aside.join(name)))
+}
+
 /// Moves a segment to the quarantine, durably, under a name that is free there. If a full disk has no room
 /// for the new name, the segment stays where it is.
 pub(crate) fn quarantine(disk: &dyn Disk, dir: &Path, first: u64) -> io::Result<()> {

@@ -269,7 +269,13 @@ async fn lost_commits(
     let mut commits = LostCommits::default();
     let mut known = BTreeSet::new();
     let ledgers = Filter::new().stream_prefixes([TRANSACTION_PREFIX, GROUP_PREFIX]);
-    let mut events = sealed.read_all().with_sources().payloads_required(false).filter(ledgers).from(after).events();
+    let mut events = sealed
+        .read_all()
+        .with_sources()
+        .payloads_required(false)
+        .filter(ledgers)
+        .from(after)
+        .events();
     while let Some(lost) = events.next().await.transpose()? {
         if !origins.contains(&lost.dot.origin) {
             continue;
@@ -277,7 +283,11 @@ async fn lost_commits(
         if lost.stream.starts_with(TRANSACTION_PREFIX) && known.insert(lost.stream.clone()) {
             // This state precedes the lost event, even if that is a whole state too.
             let whole = lost.revision.saturating_sub(1) / WHOLE_EVERY * WHOLE_EVERY;
-            let read = sealed.read_stream(&lost.stream).with_sources().with_copies().from(From::Revision(whole));
+            let read = sealed
+                .read_stream(&lost.stream)
+                .with_sources()
+                .with_copies()
+                .from(From::Revision(whole));
             let kept = read.limit(WHOLE_EVERY).collect().await?;
             for one in kept.iter().filter(|one| one.revision < lost.revision) {
                 commits.note(&one.stream, &one.kind, &one.payload, None);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anabranch_client::{Client, ResidencyRule};
 use anabranch_core::event::category;
+use anabranch_core::names::Categories;
 use anabranch_core::residency::{Holders, Rule};
 use anabranch_core::{Dot, Stamp};
 use anyhow::{Result, ensure};
@@ -81,10 +82,7 @@ impl Rules {
     /// Returns the name and the holders of the most specific rule for a stream, a category or a pattern.
     pub fn covering(&self, stream: &str) -> Option<(&str, &Holders)> {
         let category = Some(category(stream)).filter(|name| !name.starts_with('$'))?;
-        let covers = |name: &str| {
-            name.strip_suffix('*').map_or(name == category, |start| category.starts_with(start))
-        };
-        let found = self.iter().filter(|(name, ..)| covers(name));
+        let found = self.iter().filter(|(name, ..)| Categories::of(name).has(category));
         let (name, holders, _) = found.max_by_key(|(name, ..)| (*name == category, name.len()))?;
         Some((name, holders))
     }

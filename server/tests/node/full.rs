@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_client::event;
 use anabranch_client::wire::StatusResponse;
 use anabranch_core::Refusal;
 use anabranch_core::sequencer::Submission;
@@ -136,16 +135,19 @@ async fn a_region_continues_after_full_disks_without_restarts() {
     assert_eq!(status.leader, status.node);
     let own = own(status);
     assert!(own.held && own.problem.contains("is full"), "{own:?}");
-    let refused = client.append(STREAM, event("Refused")).timeout(Duration::from_secs(2)).await;
-    let refused = refused.unwrap_err();
-    assert!(refused.is_refused() && refused.to_string().contains("disk is full"), "{refused}");
-    // Long enough for an election.
-    sleep(configs[first].raft.election_max.0 * 3).await;
-    assert_eq!(leader(&region.nodes).await, first, "it still leads");
-    region.shard(first).raft().read_index(SOON).await.expect("and answers for its reads");
-    region.holds_everything(first).await;
+    // It hands the leadership to a node with room, and the region continues.
+    let successor = async {
+        loop {
+            let now = leader(&region.nodes).await;
+            if now != first {
+                return now;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let next = timeout(SOON, successor).await.expect("another node leads");
+    region.try_append(next).await.expect("two of three have room");
     region.room_again(first).await;
-    region.try_append(first).await.expect("there is room");
     for at in 0..3 {
         region.holds_everything(at).await;
     }

@@ -14,9 +14,10 @@ mod winners;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use anabranch_core::class::is_pattern;
 use anabranch_core::event::category;
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::region::{Head, Region};
+use anabranch_core::region::{Head, Listing, Region};
 use anabranch_core::retention::{Record, RetentionPolicy, Rule, Scope};
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Context, Dot, Seq, Stamp};
@@ -48,6 +49,8 @@ const GRACE_MAX_MS: u64 = 3_600_000;
 #[derive(Default)]
 pub struct Sweeper {
     rules: BTreeMap<Scope, RetentionPolicy>,
+    /// Categories with streams that a pattern may have a policy for.
+    matched: BTreeSet<String>,
     /// Position before which all events were counted.
     counted: u64,
     /// Streams with too many events, of which some have not reached all regions.
@@ -89,12 +92,19 @@ impl Limit {
 
 /// Returns the policies that apply. Limits on single events do not if another region has defined aggregates at the same time.
 pub fn rules_in_force(region: &Region) -> impl Iterator<Item = (&Scope, RetentionPolicy)> {
-    region.retention().rules().filter_map(|(scope, mut policy)| {
-        if region.has_aggregates(scope.category()) {
-            policy.rule = Rule::default();
-        }
-        policy.has_limit().then_some((scope, policy))
-    })
+    let rules = region.retention().rules();
+    rules.filter_map(|(scope, policy)| Some((scope, in_force(region, scope, policy)?)))
+}
+
+fn in_force(
+    region: &Region,
+    scope: &Scope,
+    mut policy: RetentionPolicy,
+) -> Option<RetentionPolicy> {
+    if region.has_aggregates(scope.category()) {
+        policy.rule = Rule::default();
+    }
+    policy.has_limit().then_some(policy)
 }
 
 /// Returns the time by which an event may outlive its age.
@@ -105,26 +115,11 @@ fn grace_ms(age_ms: u64) -> u64 {
 impl Sweeper {
     /// Begins a sweep. It looks at streams that have grown, and at events whose time has come.
     pub fn begin(&mut self, view: &impl View, now_ms: u64) {
-        let (listing, position) = view.region(|region| {
-            if !self.is_current(region) {
-                let rules =
-                    rules_in_force(region).map(|(scope, rule)| (scope.clone(), rule)).collect();
-                *self = Self { rules, ..Self::default() };
-            }
-            // Another policy may spare fewer events.
-            let policies =
-                self.rules.keys().flat_map(|scope| region.policy_streams(scope.category()));
-            if policies
-                .filter_map(|stream| region.stream(&stream))
-                .any(|head| head.last_position >= self.counted)
-            {
-                self.counted = 0;
-            }
-            (region.listing(), region.position())
-        });
+        let (listing, rules) = self.look_at_rules(view);
+        let position = listing.position();
         let mut of_streams = BTreeMap::new();
         let mut of_categories = BTreeMap::new();
-        for (scope, RetentionPolicy { rule, max_idle_ms, .. }) in &self.rules {
+        for (scope, RetentionPolicy { rule, max_idle_ms, .. }) in &rules {
             self.open
                 .extend(max_idle_ms.map(|ms| Limit::Idle(scope.category().to_owned(), ms.get())));
             if let Some(age) =
@@ -170,6 +165,39 @@ impl Sweeper {
         self.open.extend(over.into_iter().map(|(stream, most)| Limit::Events(stream, most)));
         self.open.sort_by(|one, other| one.category().cmp(other.category()));
         (self.counted, self.now_ms) = (position, now_ms);
+    }
+
+    /// Returns the streams, and the policy of each stream and category. A pattern is replaced by the categories that it decides for.
+    fn look_at_rules(&mut self, view: &impl View) -> (Listing, BTreeMap<Scope, RetentionPolicy>) {
+        let (listing, patterns) = view.region(|region| {
+            if !self.is_current(region) {
+                let rules =
+                    rules_in_force(region).map(|(scope, rule)| (scope.clone(), rule)).collect();
+                *self = Self { rules, ..Self::default() };
+            }
+            (region.listing(), Vec::from_iter(region.retention_patterns().map(str::to_owned)))
+        });
+        for stream in patterns.iter().flat_map(|start| listing.begun_since(start, self.counted)) {
+            if !stream.starts_with('$') && !self.matched.contains(category(&stream)) {
+                self.matched.insert(category(&stream).to_owned());
+            }
+        }
+        let mut rules = self.rules.clone();
+        rules.retain(|scope, _| !matches!(scope, Scope::Category(name) if is_pattern(name)));
+        view.region(|region| {
+            for name in &self.matched {
+                let scope = Scope::Category(name.clone());
+                let policy = in_force(region, &scope, region.retention_of(name));
+                rules.extend(policy.map(|policy| (scope, policy)));
+            }
+            // Another policy may spare fewer events.
+            let policies = rules.keys().flat_map(|scope| region.policy_streams(scope.category()));
+            let mut heads = policies.filter_map(|stream| region.stream(&stream));
+            if heads.any(|head| head.last_position >= self.counted) {
+                self.counted = 0;
+            }
+        });
+        (listing, rules)
     }
 
     /// Returns true if the rules are still those with which the sweep began.

@@ -139,6 +139,9 @@ class EventCopy(Copy):
 
     def _apply(self, events: list[Event], failures: list[Failed]) -> None:
         """Applies a batch, and adds the events that it has left out to `failures`."""
+        if not self._options.forget and (event := next(filter(_has_subject, events), None)):
+            error = ValueError(f"{_described(event)} has a subject, whose rows must be erased if it is forgotten; pass `forget`")
+            raise Failed(error, "apply", _described(event), event, "by passing `forget`, because the event has a subject")
         if self._options.on_error == "stop":
             return self._apply_all(events)
         # A savepoint for each event is slow, so only a batch that has failed gets them.
@@ -242,6 +245,10 @@ class EventCopy(Copy):
                 self._monitor.log(f"has undone the events {each.first} to {each.last} of {each.region}")
             if loss.has_forgettings:
                 self._monitor.log("the forgetting of a subject is lost; repeat the last calls of `forget`")
+
+
+def _has_subject(event: Event) -> bool:
+    return "$subject" in event.metadata and not event.is_forgotten
 
 
 def _described(event: Event) -> str:

@@ -209,9 +209,12 @@ impl Seat {
     pub fn with<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
         self.sitting.lock().node.as_ref().map(look)
     }
-    /// Does what `anabranch confirm-clock` does, if the node runs.
+    /// Does what `anabranch confirm-clock` does, if the node runs, and its status asks for that.
     pub fn confirm_clock(&self) {
-        self.with(|node| node.shards().values().next().map(|shard| shard.node_time().confirm()));
+        self.with(|node| {
+            let time = node.shards().values().next().map(|shard| shard.node_time());
+            time.filter(|time| time.problem().is_some()).map(|time| time.confirm())
+        });
     }
     /// Returns true if a node serves here.
     pub fn serves(&self) -> bool {

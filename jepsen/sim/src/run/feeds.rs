@@ -108,7 +108,10 @@ impl Actor {
         let mut has_rule = false;
         while self.stage() == Stage::Work {
             has_rule = has_rule
-                || client.set_retention_policy(Scope::Category(IDLE.into()), policy).await.is_ok();
+                || anabranch_workload::unless_unconfirmed(
+                    client.set_retention_policy(Scope::Category(IDLE.into()), policy).await,
+                )
+                .is_ok();
             let stream = format!("{IDLE}-{}", self.random.random_range(0..30));
             let subject = format!("v{}", self.random.random_range(0..30));
             if forgets && self.random.random_ratio(1, 5) {

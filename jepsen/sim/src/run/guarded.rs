@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anabranch_client::access::{Change, Holder, Rule, Setting};
-use anabranch_client::{Client, From, Login, Refusal, event};
+use anabranch_client::{Client, From, Login, ReadError, Refusal, event};
 use anabranch_core::atlas::access::{AUDIT, STREAM};
 use anabranch_history::checks::access::{FORBIDDEN, LATE, WORK};
-use anabranch_workload::Sites;
+use anabranch_workload::{Sites, unless_unconfirmed};
 use futures_util::future::join_all;
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -31,6 +31,8 @@ struct People {
     home: usize,
     has_shards: bool,
     is_learner: bool,
+    /// True if some region loses its log, and with it revocations that it has confirmed.
+    has_losses: bool,
     replaced: Option<NodeAt>,
     random: SmallRng,
     shared: Shared,
@@ -51,7 +53,10 @@ pub(super) fn admission(setup: &Setup<'_>) -> impl Future<Output = ()> + use<> {
         if is_founder {
             let operator = people.clients(None);
             let changes = anabranch_workload::user::creation();
-            while people.any(&operator).change_access(changes.clone()).await.is_err() && is_due() {
+            while unless_unconfirmed(people.any(&operator).change_access(changes.clone()).await)
+                .is_err()
+                && is_due()
+            {
                 sleep(PAUSE).await;
             }
             people.shared.lock().admitted += 1;
@@ -84,6 +89,7 @@ impl People {
             home,
             has_shards: cluster.shape().shards.is_some(),
             is_learner: cluster.shape().guests.contains(&home),
+            has_losses: !setup.plan.lost().is_empty(),
             replaced: setup.plan.replaced(),
             random: seeds::rng(seed, &format!("{role} of {home}")),
             shared: setup.shared.clone(),
@@ -102,7 +108,7 @@ impl People {
             tokio::spawn(listen(client.clone(), region.clone(), self.shared.clone()));
         }
         let first = [self::user(USER, PASSWORD), rules("lobby", false).to_vec()].concat();
-        while self.any(&operator).change_access(first.clone()).await.is_err() {
+        while unless_unconfirmed(self.any(&operator).change_access(first.clone()).await).is_err() {
             if !stays && *stages.borrow() != Stage::Work {
                 return;
             }
@@ -160,19 +166,24 @@ impl People {
             return;
         }
         let _ = self.any(user).append(room, event(WORK)).await;
+        let abroad = NodeAt(self.random.random_range(0..self.sites.regions().len()), 0);
+        let login = Some(Login::password(USER, PASSWORD));
+        let abroad = self.sites.guarded_client(abroad, login, self.random.random());
         let _ = operator.append("secret-1", event(FORBIDDEN)).await;
         // A node that falls behind now knows the permission, but not its revocation.
         sleep(2 * PAUSE).await;
-        if operator.change_access(rules(room, true)).await.is_err() {
-            return;
-        }
+        let everywhere = match operator.change_access(rules(room, true)).await {
+            Ok(()) => !self.has_losses,
+            Err(ReadError::Unconfirmed(_)) => false,
+            Err(_) => return,
+        };
         // The leader of another shard learns of a revocation later (docs/deploy/shards.md).
         if self.has_shards {
             return;
         }
+        let clients = user.iter().chain(everywhere.then_some(&abroad));
         let late =
-            join_all(user.iter().map(|client| client.append(room, event(LATE)).into_future()))
-                .await;
+            join_all(clients.map(|client| client.append(room, event(LATE)).into_future())).await;
         for outcome in late {
             self.tried(LATE, outcome.is_ok());
         }

@@ -23,6 +23,12 @@ impl Run {
 
     /// Call it after the faults. Does nothing in a run whose nodes could tell the wrong clocks from the right ones.
     pub(super) fn await_future_stamps(&mut self) {
+        // If a wrong clock has begun the count of the time, the runbook says to confirm the right one.
+        let plan = self.nemesis.plan();
+        let jumps = plan.active().filter(|(_, fault)| matches!(fault.what, What::Jump { .. }));
+        if self.had_lone_clock || self.cluster.shape().regions() == 1 || jumps.count() > 1 {
+            self.cluster.seats().for_each(|seat| seat.confirm_clock());
+        }
         if self.has_waited || !(self.had_lone_clock || misleads(self.nemesis.plan())) {
             return;
         }
@@ -31,7 +37,6 @@ impl Run {
         if wait > FAR {
             self.cluster.journal().note(format!("{wait:?} pass, until the newest stamp"));
             self.cluster.seats().for_each(|seat| seat.clock.jump(wait.as_millis() as i64));
-            self.cluster.seats().for_each(|seat| seat.confirm_clock());
             self.has_waited = true;
         }
     }

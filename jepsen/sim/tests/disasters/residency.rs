@@ -66,7 +66,12 @@ fn a_restored_region_keeps_and_fetches_its_payloads_and_gets_no_others() {
         for (number, region) in (0..6).flat_map(|number| (0..3).map(move |at| (number, at))) {
             let (category, holders) = RULES[number % RULES.len()];
             let events = trial.ask_region(region, async move |client: Client| {
-                client.read_stream(format!("{category}-{number}")).payloads_required(false).collect().await.unwrap()
+                client
+                    .read_stream(format!("{category}-{number}"))
+                    .payloads_required(false)
+                    .collect()
+                    .await
+                    .unwrap()
             });
             let name = region_name(region);
             // Payload 3 was only in the lost region, and is newer than the backup.

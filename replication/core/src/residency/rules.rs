@@ -26,8 +26,7 @@ pub struct Rules {
 
 /// Returns true if a name is this category, or a pattern that includes it.
 fn covers(name: &str, category: &str) -> bool {
-    let includes = |prefix| category.starts_with(prefix) && !category.starts_with('$');
-    name.strip_suffix('*').map_or(name == category, includes)
+    crate::names::Categories::of(name).has(category)
 }
 
 impl Rules {

@@ -103,13 +103,12 @@ impl Retention {
 
     /// Returns the rule that was set for exactly this scope.
     pub fn rule(&self, scope: &Scope) -> Rule {
-        self.rules.get(scope).map(|(.., policy)| policy.rule).unwrap_or_default()
+        self.policy(scope).rule
     }
 
-    /// Returns true if whole streams of a category expire.
-    pub fn expires(&self, category: &str) -> bool {
-        let set = self.rules.get(&Scope::Category(category.to_owned()));
-        set.is_some_and(|(.., policy)| policy.max_idle_ms.is_some())
+    /// Returns the policy that was set for exactly this scope.
+    pub(crate) fn policy(&self, scope: &Scope) -> RetentionPolicy {
+        self.rules.get(scope).map(|(.., policy)| *policy).unwrap_or_default()
     }
 
     /// Returns the state of the topic of a category. One that was never set is the default.

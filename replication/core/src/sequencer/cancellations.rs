@@ -1,4 +1,4 @@
-//! Cancellations of timers that may no longer wait ([`timer::ANY`]).
+//! Cancellations of timers that may no longer wait ([`timer::ANY`]), also by the deletion of their stream.
 //!
 //! The sequencer writes an ordinary cancellation for each timer that waits, in the same bundle. Each is a request of its own,
 //! so the client's request keeps its content, and a retry is recognised whichever timers wait by then.
@@ -29,8 +29,12 @@ impl Sequencer {
         let mut waiting = BTreeSet::new();
         let mut searched = 0;
         for event in &mut request.events {
-            let Some((stream, ANY)) = timer::parts(&event.stream) else { continue };
-            let Some(id) = event.metadata.remove(CANCEL_KEY) else { continue };
+            let Some(id) = event.cancels_in().and_then(|_| event.metadata.get(CANCEL_KEY).cloned())
+            else {
+                continue;
+            };
+            event.metadata.remove(CANCEL_KEY);
+            let stream = timer::target_of(&event.stream);
             let named = if id == ANY {
                 self.timers_of(region, stream, &mut searched)?
             } else {

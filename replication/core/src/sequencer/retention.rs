@@ -10,10 +10,10 @@ use crate::kafka::kind::log_partitions;
 use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
-use crate::retention::{RULES_MAX, Record, TOMBSTONED, is_marker};
+use crate::retention::{RULES_MAX, Record, Scope, TOMBSTONED, is_marker};
 use crate::stamp::Stamp;
 use crate::system::SystemStream;
-use crate::{aggregate, conflict, prepared, rights, topic};
+use crate::{aggregate, class, conflict, prepared, rights, topic};
 
 impl Sequencer {
     /// Checks the events of a submission.
@@ -110,7 +110,8 @@ fn check_definition(region: &Region, category: &str, event: &Event) -> Result<()
             "category {category} is a log topic that removes records, and aggregates need all events"
         ));
     }
-    if retention.expires(category)
+    let policy = region.retention_of(category);
+    if policy.max_idle_ms.is_some()
         && aggregate::Definition::read(&event.stream, &event.kind, &event.payload)
             .is_ok_and(|definition| definition.has_bounded_counter())
     {
@@ -119,9 +120,9 @@ fn check_definition(region: &Region, category: &str, event: &Event) -> Result<()
         ));
     }
     let mut rules = retention.rules().filter(|(_, policy)| policy.rule.has_limit());
-    let Some((scope, _)) = rules.find(|(scope, _)| scope.category() == category) else {
-        return Ok(());
-    };
+    let own = rules.find(|(scope, _)| scope.category() == category).map(|(scope, _)| scope.clone());
+    let by_pattern = policy.rule.has_limit().then(|| Scope::Category(category.to_owned()));
+    let Some(scope) = own.or(by_pattern) else { return Ok(()) };
     refuse(format!(
         "{scope} has a retention policy, and aggregates need all events; clear the policy first"
     ))
@@ -135,6 +136,11 @@ fn check_record(
     let rules = region.retention().rules();
     match Record::read(stream, kind, payload)? {
         Record::Rule(_, policy) if !policy.has_limit() => Ok(()),
+        Record::Rule(Scope::Category(name), _)
+            if class::is_pattern(&name) && !region.has_safe_defaults() =>
+        {
+            refuse("a pattern needs `anabranch upgrade finalize` first".to_owned())
+        }
         record
             if region.has_aggregates(record.scope().category())
                 && !is_of_expiry(region, &record) =>
@@ -163,7 +169,8 @@ fn is_of_expiry(region: &Region, record: &Record) -> bool {
     match record {
         Record::Rule(_, policy) => !policy.rule.has_limit(),
         Record::Deleted { not_before, .. } => {
-            *not_before > Stamp::ZERO && region.retention().expires(record.scope().category())
+            *not_before > Stamp::ZERO
+                && region.retention_of(record.scope().category()).max_idle_ms.is_some()
         }
         Record::Compacted { .. } => false,
     }

@@ -1,4 +1,4 @@
-//! Asks the operator before a step after which expected revisions and conditions need a home or a conflict policy.
+//! Asks the operator before a step that changes what stored settings mean, or what applications must declare.
 
 use anabranch_core::atlas::members::Status as Part;
 use anabranch_core::{Region, RegionName};
@@ -9,6 +9,18 @@ use tonic::Status;
 pub(super) fn before_finalizing(state: &Region) -> Result<(), Status> {
     let begins = !state.has_safe_defaults() && state.appending().count() > 1;
     ask(state, begins, "After the upgrade")
+}
+
+/// Refuses to finalize while a pattern has a retention policy. It has had no effect so far, and would begin to delete.
+pub(super) fn has_no_idle_pattern(state: &Region) -> Result<(), Status> {
+    let Some(start) = state.retention_patterns().next().filter(|_| !state.has_safe_defaults())
+    else {
+        return Ok(());
+    };
+    Err(Status::failed_precondition(format!(
+        "nothing has changed. The retention policy of {start}* has had no effect so far, and would begin to delete events. Run \
+         `anabranch retention clear --category '{start}*'`, and set it again after the upgrade if you want it"
+    )))
 }
 
 /// Refuses to let a second region append, if the refusal may then meet an application.

@@ -77,6 +77,9 @@ impl Api {
             return Err(not_leader("this node does not lead the shard", None));
         }
         let format = self.gateway.identity().reads();
+        if format >= Format::SAFE_DEFAULTS {
+            shard.state().region(super::checks::has_no_idle_pattern)?;
+        }
         if !strict_checks && format >= Format::SAFE_DEFAULTS {
             shard.state().region(super::checks::before_finalizing)?;
         }

@@ -84,7 +84,7 @@ async fn a_filter_finds_a_placeholder_by_its_original_type_and_by_what_that_beco
             target: Some(Target::Stream("patient-2".into())),
             filter: Some(v1::Filter { types: vec![kind.into()], ..Default::default() }),
             upcast,
-            payloads_required,
+            payloads_required: Some(payloads_required),
             ..Default::default()
         };
         let mut frames = asia.read(request).await?.into_inner();

@@ -4,7 +4,9 @@ use std::io::Read;
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anabranch_client::{AppendError, Appended, Expect, ReadError, Refusal, Regions, Unconfirmed, event};
+use anabranch_client::{
+    AppendError, Appended, Expect, ReadError, Refusal, Regions, Unconfirmed, event,
+};
 use anabranch_server::config::Span;
 use anyhow::{Context, Result, bail};
 use serde_json::json;

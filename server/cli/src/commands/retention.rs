@@ -27,13 +27,13 @@ pub enum Command {
         /// Number of the newest events that each stream keeps
         #[arg(long, value_name = "N", required_unless_present_any = ["max_age", "max_idle"])]
         max_events: Option<u64>,
-        /// Age at which an event is deleted, for example 12hours, 30days or 6months; `m` means minutes
-        #[arg(long, value_name = "AGE")]
+        /// Age at which an event is deleted, for example 12hours, 30days or 6months
+        #[arg(long, value_name = "AGE", value_parser = age)]
         max_age: Option<Span>,
         /// Delete a whole stream once its newest event has this age. This limit is allowed with aggregates
-        #[arg(long, value_name = "AGE", conflicts_with = "stream")]
+        #[arg(long, value_name = "AGE", value_parser = age, conflicts_with = "stream")]
         max_idle: Option<Span>,
-        /// Do not ask before existing events are deleted. Without a terminal, the command never asks
+        /// Do not ask before existing events are deleted. Without a terminal, the command otherwise refuses to delete them
         #[arg(long, short)]
         yes: bool,
     },
@@ -49,7 +49,7 @@ pub struct Streams {
     /// One stream
     #[arg(long, required_unless_present = "category", conflicts_with = "category")]
     stream: Option<String>,
-    /// Each stream of a category
+    /// Each stream of a category, or of the categories that a pattern such as 'sensor*' matches
     #[arg(long)]
     category: Option<String>,
     #[command(flatten)]
@@ -68,6 +68,15 @@ impl Streams {
         println!("{}", clean(&as_text(&scope, policy)));
         Ok(())
     }
+}
+
+/// Reads an age. A slip between minutes and months would delete events for good.
+fn age(text: &str) -> Result<Span> {
+    let number = text.trim_end().strip_suffix(['m', 'M']);
+    if let Some(number) = number.filter(|it| it.trim().parse::<f64>().is_ok()) {
+        anyhow::bail!("write {number}minutes or {number}months");
+    }
+    Ok(text.parse()?)
 }
 
 fn as_text(scope: &Scope, RetentionPolicy { rule, max_idle_ms, .. }: RetentionPolicy) -> String {

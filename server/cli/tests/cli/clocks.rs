@@ -8,7 +8,7 @@ use anabranch_client::event;
 use crate::anabranch;
 use crate::groups::client;
 use crate::lifecycle::{at, refused, try_at};
-use crate::region::{Region, eventually, regions_down};
+use crate::region::{Region, eventually, regions_down, start_linked};
 
 const DAY_MS: i64 = 86_400_000;
 /// Longer than the pause between two sweeps of retention.
@@ -105,4 +105,57 @@ async fn only_a_very_long_downtime_needs_an_operator() {
         }
         eventually("it fires", || has(&eu, "alarm-1", "Tomorrow"));
     }
+}
+
+#[tokio::test]
+async fn clocks_that_leap_together_in_all_regions_wait_for_an_operator() {
+    let (_dir, mut regions) = regions_down(["eu", "us"]);
+    regions.iter_mut().for_each(|region| region.set_clock(0));
+    start_linked(&mut regions);
+    prepare(&regions[0]).await;
+    regions.iter_mut().for_each(|region| region.set_clock(2 * DAY_MS));
+    eventually("it appends", || try_at(&regions[0], "append probe Probed").is_ok());
+    // A restart is no downtime, because the other region has kept running.
+    regions[1].kill();
+    regions[1].start();
+    sleep(3 * SWEEP);
+    regions.iter().for_each(assert_nothing_is_early);
+    says(&regions[1], "has leapt to");
+
+    at(&regions[1], "confirm-clock");
+    eventually("it fires", || has(&regions[0], "alarm-1", "Tomorrow"));
+}
+
+#[tokio::test]
+async fn what_is_written_while_a_clock_is_behind_keeps_its_time() {
+    let (_dir, mut eu) = lone_node().await;
+    at(&eu, "retention set --category brief --max-age 12s");
+    eu.set_clock(-DAY_MS);
+    sleep(2 * SWEEP);
+    at(&eu, "append brief-1 Measured");
+    schedule(&eu, "Soon", 12_000).await;
+    eu.set_clock(0);
+    sleep(SWEEP);
+    assert!(has(&eu, "brief-1", "Measured") && !has(&eu, "alarm-1", "Soon"));
+    eventually("both come in time", || {
+        has(&eu, "alarm-1", "Soon") && !has(&eu, "brief-1", "Measured")
+    });
+}
+
+#[tokio::test]
+async fn a_rolling_restart_with_wrong_clocks_is_no_downtime() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes: [Region; 3] = Region::nodes(dir.path());
+    nodes.iter_mut().for_each(|node| node.spawn(anabranch::<&str>([])));
+    eventually("it appends", || try_at(&nodes[0], "append probe Probed").is_ok());
+    prepare(&nodes[0]).await;
+    for node in &mut nodes {
+        node.kill();
+        node.set_clock(2 * DAY_MS);
+        node.start();
+        sleep(SWEEP / 2);
+    }
+    eventually("it appends", || try_at(&nodes[0], "append probe Probed").is_ok());
+    sleep(SWEEP);
+    assert_nothing_is_early(&nodes[0]);
 }

@@ -192,10 +192,13 @@ impl Gateway {
             let confirmation = self.confirmation_of(&call, &append);
             let appended = match to {
                 Destination::One(shard) => self.admit(shard, call, append, span.as_ref()).await?,
-                Destination::Every => Box::pin(self.append_rule(call, append, span.as_ref())).await?,
+                Destination::Every => {
+                    Box::pin(self.append_rule(call, append, span.as_ref())).await?
+                }
             };
             if let Some(confirmation) = confirmation
-                && let Err(why) = self.await_in_force(confirmation, to, &appended.token.context).await
+                && let Err(why) =
+                    self.await_in_force(confirmation, to, &appended.token.context).await
             {
                 let appended = Box::new(Appended { regions: why.reached, ..appended });
                 return Err(AppendError::Unconfirmed { why, appended }.into());
@@ -325,6 +328,7 @@ impl Gateway {
         self.check_receipts(shard, account, &append.submission.request.events).await?;
         self.decide_topics(shard, &mut append, deadline).await?;
         super::counters::mark(shard, &mut append.submission.request.events).await?;
+        timers::cancel_with_deletions(shard, account, &mut append.submission.request.events).await;
         let owned = self.own_new_group(shard, &mut append.submission, deadline).await?;
         let mut asked = Vec::new();
         let awaits_sessions = || {

@@ -47,7 +47,9 @@ impl Gateway {
         written: &Context,
     ) -> Result<(), Unconfirmed> {
         let shards = self.shards().iter();
-        for shard in shards.filter(|one| [Destination::Every, Destination::One(one.id())].contains(&to)) {
+        for shard in
+            shards.filter(|one| [Destination::Every, Destination::One(one.id())].contains(&to))
+        {
             let written = written.of_shard(shard.id());
             let mut applied = shard.state().applied();
             loop {

@@ -46,6 +46,7 @@ mod health;
 mod ids;
 mod in_force;
 mod kafka_groups;
+mod names;
 mod neighbours;
 pub mod outcomes;
 mod owners;

@@ -24,7 +24,7 @@ fn category_of(event: &Event) -> &str {
 }
 
 /// Returns true if an import or a recovery brings the event back. A region may have accepted it before it had the definition.
-fn was_stored(event: &Event) -> bool {
+pub(super) fn was_stored(event: &Event) -> bool {
     [ORIGIN_KEY, RECOVERED_KEY].iter().any(|key| event.metadata.contains_key(*key))
 }
 
@@ -175,8 +175,11 @@ impl Gateway {
         };
 
         let invalid = |problem| Invalid::new("schema", problem, 0, 0);
-        if events.len() > 1 || event.kind != EVENT_TYPE || category.contains('-') {
-            return Err(invalid(format!("must be the only event of its append, of type {EVENT_TYPE}, for a category without a '-'")).into());
+        if events.len() > 1 || event.kind != EVENT_TYPE {
+            return Err(invalid(format!(
+                "must be the only event of its append, of type {EVENT_TYPE}"
+            ))
+            .into());
         }
         let Current { events, schema: old } = self.schema(shard, category).await?;
         let text = event.payload.clone();

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use anabranch_base::admission::Account;
 use anabranch_core::refusal::{Invalid, TimerState};
 use anabranch_core::sequencer::Expected;
+use anabranch_core::system::is_marker;
 use anabranch_core::timer::{
     self, ANY, CANCEL_KEY, CANCELLED, DUE_MS_MAX, FIRED, PREFIX, SCHEDULED,
 };
 use anabranch_core::{Event, Limits, Refusal, Stamp};
 
 use super::AppendError;
+use super::schemas::was_stored;
 use super::validate::check_group;
 use crate::shard::Shard;
 
@@ -49,6 +51,23 @@ pub(super) fn check(nth: usize, record: &Event, limits: &Limits) -> Result<Optio
             wrong("type", "begins with '$', so the event cannot be scheduled")
         }
         scheduled => Ok(scheduled),
+    }
+}
+
+/// Lets each deletion among the events cancel the timers of its stream. An imported one brings its cancellations along.
+pub(super) async fn cancel_with_deletions(shard: &Shard, account: &Account, events: &mut [Event]) {
+    for marker in events.iter_mut().filter(|event| is_marker(&event.kind)) {
+        marker.metadata.remove(CANCEL_KEY);
+        let stream = marker.stream.clone();
+        let listing = shard.state().region(|region| {
+            (region.fires_timers_of(&stream) && !was_stored(marker)).then(|| region.listing())
+        });
+        // The key reserves room for the cancellations, so it is set only if there are some.
+        if let Some(listing) = listing
+            && Box::pin(account.append_work(move |_| listing.has_waiting_timer(&stream))).await
+        {
+            marker.metadata.insert(CANCEL_KEY.to_owned(), ANY.to_owned());
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use anabranch_core::query::{CONDITION_KEY, Condition, Query, Within, drop_condit
 use anabranch_core::refusal::Invalid;
 use anabranch_core::residency::WITHHELD;
 use anabranch_core::sequencer::{Expectation, Submission};
+use anabranch_core::system::SystemStream;
 use anabranch_core::{Limits, groups, kafka, timer};
 
 use super::{Append, subjects, timers};
@@ -220,6 +221,7 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
         return Err(Invalid::new(format!("events[{nth}].stream"), problem, 0, 0));
     }
     check_text(format_args!("events[{nth}].type"), &event.kind, limits)?;
+    SystemStream::of(&event.stream).map_or(Ok(()), |system| super::names::check(system, event))?;
     let payload = format_args!("events[{nth}].payload");
     at_most(payload, "bytes", limits.payload_bytes, event.payload.len())?;
     let metadata = format_args!("events[{nth}].metadata");

@@ -253,7 +253,8 @@ impl From<AppendError> for Status {
             }
             AppendError::RegionsShort { wanted, reached, appended: known } => {
                 let appended = Some(appended(*known));
-                let short = refusal::RegionsShort { wanted, reached, appended, missing: Vec::new() };
+                let short =
+                    refusal::RegionsShort { wanted, reached, appended, missing: Vec::new() };
                 refused(Code::DeadlineExceeded, words, Reason::RegionsShort(short))
             }
             AppendError::Unconfirmed { why, appended: known } => {

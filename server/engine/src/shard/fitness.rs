@@ -367,7 +367,7 @@ impl Watch {
     }
 }
 
-/// Plan for handing leadership over because of a doubted clock or a damaged log.
+/// Plan for handing leadership over because of a doubted clock, a full disk or a damaged log.
 struct HandOver {
     /// Time since which another node should lead.
     since: Option<Duration>,

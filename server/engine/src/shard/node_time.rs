@@ -113,10 +113,11 @@ impl NodeTime {
         let Some(Watched { clock, keeper, allowed, .. }) = &self.0 else { return Ok(()) };
         let keeper = &mut *keeper.lock();
         let now = Reading::of(&**clock);
-        let by = Vec::from_iter(keeper.against(now).filter_map(|(teller, ahead_ms)| match teller {
-            Teller::Region(region) => Some(Contradiction { region: region.clone(), ahead_ms }),
-            Teller::Node(_) => None,
-        }));
+        let by =
+            Vec::from_iter(keeper.against(now).filter_map(|(teller, ahead_ms)| match teller {
+                Teller::Region(region) => Some(Contradiction { region: region.clone(), ahead_ms }),
+                Teller::Node(_) => None,
+            }));
         if !by.is_empty() {
             return Err(ClockDoubted::Contradicted { by, allowed: *allowed });
         }
@@ -152,12 +153,16 @@ impl NodeTime {
                 format!("this node's wall clock has leapt to {}, {WAITS}", utc(to))
             }
             Verdict::WentBack => format!("this node's wall clock has gone back, {WAITS}"),
-            Verdict::Stepped => "this node's wall clock has jumped by less than a minute, so timers may be late by \
+            Verdict::Stepped => {
+                "this node's wall clock has jumped by less than a minute, so timers may be late by \
                                  that much; `anabranch confirm-clock` ends that at once"
-                .to_owned(),
+                    .to_owned()
+            }
             Verdict::Trusted => self.with(|keeper, now| {
                 keeper.against(now).find_map(|(teller, _)| match teller {
-                    Teller::Node(node) => Some(format!("the wall clock of node {node} shows another time")),
+                    Teller::Node(node) => {
+                        Some(format!("the wall clock of node {node} shows another time"))
+                    }
                     Teller::Region(_) => None,
                 })
             })??,

@@ -1,5 +1,6 @@
 //! The leader enforces the rules of retention.
 
+mod current;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -7,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::Refusal;
-use anabranch_core::retention::{RetentionPolicy, Scope};
+use anabranch_core::declared::names_of;
+use anabranch_core::names::Categories;
+use anabranch_core::retention::{Record, RetentionPolicy, Scope};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_views::retention::{GroupTidier, Sweeper};
 use tokio::time::{Instant, sleep};
@@ -17,6 +20,8 @@ use super::{AppendError, Shard, rest};
 
 /// Pause between two sweeps.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// Number of records that wait together for the other regions.
+const RECORDS_AT_ONCE: usize = 64;
 /// Longest time for the append of one record.
 const APPEND_WITHIN: Duration = Duration::from_secs(5);
 
@@ -26,12 +31,11 @@ impl Shard {
     /// Operators see the rules of the `first` shard. So nothing is deleted by a rule that differs from those.
     #[anabranch_base::boxed]
     pub async fn enforce_retention(self, first: Shard) {
-        tokio::join!(self.enforce_rules(first), self.clean_topics());
+        tokio::join!(self.enforce_rules(first), self.tidy_groups(), self.clean_topics());
     }
 
     async fn enforce_rules(&self, first: Shard) {
         let mut sweeper = Sweeper::default();
-        let mut tidiers = BTreeMap::new();
         loop {
             sleep(SWEEP_EVERY).await;
             if !self.awaited_since_start().is_empty() {
@@ -48,6 +52,16 @@ impl Shard {
                     );
                     Sweeper::default()
                 });
+            }
+        }
+    }
+
+    async fn tidy_groups(&self) {
+        let mut tidiers = BTreeMap::new();
+        loop {
+            sleep(SWEEP_EVERY).await;
+            if !self.awaited_since_start().is_empty() {
+                continue;
             }
             let mut known = std::mem::take(&mut tidiers);
             for (name, has_failures) in self.groups_to_tidy() {
@@ -94,8 +108,8 @@ impl Shard {
 
     fn rules_of(&self, category: &str) -> Vec<(Scope, RetentionPolicy)> {
         self.state().region(|region| {
-            let rules =
-                region.retention().rules().filter(|(scope, _)| scope.category() == category);
+            let rules = region.retention().rules();
+            let rules = rules.filter(|(scope, _)| Categories::of(scope.category()).has(category));
             rules.map(|(scope, rule)| (scope.clone(), rule)).collect()
         })
     }
@@ -106,45 +120,26 @@ impl Shard {
         let (mut sweeper, (), mut work) =
             step(sweeper, move |sweeper| sweeper.begin(&*state, now_ms)).await;
         let mut differs = false;
+        let mut records = Vec::new();
         while !sweeper.is_done() {
             sleep(rest::usual(work)).await;
             let state = Arc::clone(self.state());
             let found;
             (sweeper, found, work) = step(sweeper, move |sweeper| sweeper.step(&*state)).await;
-            let Some(record) = found else { continue };
-            let category = record.scope().category();
-            if first.id() != self.id() && first.rules_of(category) != self.rules_of(category) {
-                tracing::warn!(shard = %self.id(), category, "nothing is deleted, because shard 0 has other \
-                    retention policies; if that stays so, set them again");
-                differs = true;
-                continue;
-            }
-            // A rule that has just been lifted must delete nothing more. So no other record may come between.
-            loop {
-                let stream = record.scope().records();
-                let head = self
-                    .state()
-                    .region(|region| region.stream(&stream).filter(|_| sweeper.is_current(region)));
-                let Some(head) = head else { return Ok(Sweeper::default()) };
-                let expected = Expected::Revision(head.next_revision - 1);
-                let mut expectations = vec![Expectation { stream: stream.clone(), expected }];
-                expectations.extend_from_slice(sweeper.expectations());
-                let submission =
-                    Submission { expectations, regional_checks: true, ..record.event().into() };
-                match self.append_here(Some(Instant::now() + APPEND_WITHIN), submission).await {
-                    Err(AppendError::Refused(Refusal::WrongRevision { found, .. })) => {
-                        // A stream has got an event just before it would have expired.
-                        if found.iter().any(|wrong| wrong.expectation.stream != stream) {
-                            return Ok(Sweeper::default());
-                        }
-                    }
-                    Err(error) => return Err(error.into()),
-                    Ok(appended) => {
-                        let is_in_time = appended.receipt.stamp.unix_ms() >= now_ms;
-                        anyhow::ensure!(is_in_time, "this node's clock has gone back");
-                        break;
-                    }
+            if let Some(record) = found {
+                let category = record.scope().category();
+                if first.id() == self.id() || first.rules_of(category) == self.rules_of(category) {
+                    records.push((record, sweeper.expectations().to_vec()));
+                } else {
+                    tracing::warn!(shard = %self.id(), category, "nothing is deleted, because shard 0 has other \
+                        retention policies; if that stays so, set them again");
+                    differs = true;
                 }
+            }
+            if (sweeper.is_done() || records.len() == RECORDS_AT_ONCE)
+                && !self.record_all(std::mem::take(&mut records), &sweeper, now_ms).await?
+            {
+                return Ok(Sweeper::default());
             }
         }
         if let Some((scope, error)) = sweeper.take_unread() {
@@ -153,5 +148,69 @@ impl Shard {
         }
         // A sweeper takes what it has found for deleted.
         Ok(if differs { Sweeper::default() } else { sweeper })
+    }
+
+    /// Appends records once the policies are known to be current. Returns false if the sweep has to begin again.
+    async fn record_all(
+        &self,
+        records: Vec<(Record, Vec<Expectation>)>,
+        sweeper: &Sweeper,
+        now_ms: u64,
+    ) -> anyhow::Result<bool> {
+        let deletes = |record: &&Record| match record {
+            Record::Deleted { cuts, .. } => cuts.iter().any(|(_, cut)| !cut.is_empty()),
+            _ => true,
+        };
+        if let Some(first) = records.iter().map(|(record, _)| record).find(deletes)
+            && !self.await_current(first.scope(), now_ms).await?
+        {
+            return Ok(false);
+        }
+        for (record, ends) in &records {
+            if !self.record(record, ends, sweeper, now_ms).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Appends a record, unless a policy has changed, or a stream has got an event just before it would have expired.
+    async fn record(
+        &self,
+        record: &Record,
+        ends: &[Expectation],
+        sweeper: &Sweeper,
+        now_ms: u64,
+    ) -> anyhow::Result<bool> {
+        loop {
+            // A rule that has just been lifted must delete nothing more. So no record of one may come between.
+            let rules = self.state().region(|region| {
+                let names = names_of(record.scope().category()).map(Scope::Category);
+                let heads =
+                    names.map(|scope| scope.records()).enumerate().filter_map(|(nth, stream)| {
+                        let head = region.stream(&stream).map(|head| head.next_revision - 1);
+                        let expected = head.map_or(Expected::NoStream, Expected::Revision);
+                        (nth == 0 || head.is_some()).then_some(Expectation { stream, expected })
+                    });
+                sweeper.is_current(region).then(|| Vec::from_iter(heads))
+            });
+            let Some(mut expectations) = rules else { return Ok(false) };
+            expectations.extend_from_slice(ends);
+            let submission =
+                Submission { expectations, regional_checks: true, ..record.event().into() };
+            match self.append_here(Some(Instant::now() + APPEND_WITHIN), submission).await {
+                Err(AppendError::Refused(Refusal::WrongRevision { found, .. })) => {
+                    if found.iter().any(|wrong| !wrong.expectation.stream.starts_with('$')) {
+                        return Ok(false);
+                    }
+                }
+                Err(error) => return Err(error.into()),
+                Ok(appended) => {
+                    let is_in_time = appended.receipt.stamp.unix_ms() >= now_ms;
+                    anyhow::ensure!(is_in_time, "this node's clock has gone back");
+                    return Ok(true);
+                }
+            }
+        }
     }
 }

@@ -122,7 +122,9 @@ impl Earlier {
         if !(is_small && self.try_read(client.read_all().payloads_required(false)).await?) {
             let mut denied = 0;
             for stream in Vec::from_iter(self.streams.keys().cloned()) {
-                denied += u64::from(!self.try_read(client.read_stream(stream).payloads_required(false)).await?);
+                denied += u64::from(
+                    !self.try_read(client.read_stream(stream).payloads_required(false)).await?,
+                );
             }
             remarks.count(denied, "streams may not be read; lines that have moved since an earlier import are added to them again");
         }

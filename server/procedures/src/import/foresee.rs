@@ -78,7 +78,8 @@ fn problem(entry: &Entry, schemas: &BTreeMap<String, Schema>, earlier: &Earlier)
 async fn is_surely_new(client: &Client, entry: &Entry) -> bool {
     entry.source.is_none()
         || client
-            .read_stream(&entry.stream).payloads_required(false)
+            .read_stream(&entry.stream)
+            .payloads_required(false)
             .limit(1)
             .collect()
             .await

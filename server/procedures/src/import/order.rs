@@ -121,9 +121,12 @@ async fn imported(
 ) -> Result<HashMap<String, Imported>> {
     let mut found = HashMap::new();
     let is_small = events / EVENTS_OF_A_CALL < streams.len() as u64;
-    if !(is_small && try_read(client.read_all().payloads_required(false), streams, &mut found).await?) {
+    if !(is_small
+        && try_read(client.read_all().payloads_required(false), streams, &mut found).await?)
+    {
         for stream in streams {
-            try_read(client.read_stream(stream).payloads_required(false), streams, &mut found).await?;
+            try_read(client.read_stream(stream).payloads_required(false), streams, &mut found)
+                .await?;
         }
     }
     found.retain(|_, stream| !stream.last.is_empty());

@@ -305,7 +305,14 @@ pub fn category_of(entry: &Entry) -> &str {
 
 /// Closes a stream that has no events, unless an earlier import has done so.
 async fn close(client: &Client, stream: &str) -> anyhow::Result<()> {
-    let last = client.read_stream(stream).payloads_required(false).backwards().limit(1).collect().await?.pop();
+    let last = client
+        .read_stream(stream)
+        .payloads_required(false)
+        .backwards()
+        .limit(1)
+        .collect()
+        .await?
+        .pop();
     if last.is_none_or(|last| last.kind != retention::TOMBSTONED) {
         client.tombstone(stream).expect(Expect::NoStream).regional_checks(true).await?;
     }

@@ -207,7 +207,8 @@ impl Sender {
         }
         let mut there = BTreeMap::new();
         for (stream, mut ids) in wanted {
-            let mut events = self.client.read_stream(stream).payloads_required(false).backwards().events();
+            let mut events =
+                self.client.read_stream(stream).payloads_required(false).backwards().events();
             while !ids.is_empty()
                 && let Some(event) = events.next().await.transpose()?
             {

@@ -132,7 +132,12 @@ impl Replay<'_> {
         if self.prepared.contains(&lost.event.stream) {
             return Ok(without_record);
         }
-        let mut records = self.member.read_stream(&lost.event.stream).payloads_required(false).backwards().events();
+        let mut records = self
+            .member
+            .read_stream(&lost.event.stream)
+            .payloads_required(false)
+            .backwards()
+            .events();
         let mut decision = None;
         while let Some(record) = records.next().await.transpose()? {
             if !self.tail.has_held(&lost.event, &record.dot) {

@@ -169,7 +169,8 @@ impl Stream {
         let is_first = self.length == 0;
         let mut readable = 0;
         let mut events = member
-            .read_stream(stream).payloads_required(false)
+            .read_stream(stream)
+            .payloads_required(false)
             .with_sources()
             .with_copies()
             .from(From::Revision(self.length))

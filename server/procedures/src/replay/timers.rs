@@ -55,7 +55,8 @@ impl Timers {
         let state = match self.planned.get(stream) {
             Some(state) => *state,
             None => {
-                let last = member.read_stream(stream).payloads_required(false).collect().await?.pop();
+                let last =
+                    member.read_stream(stream).payloads_required(false).collect().await?.pop();
                 last.map_or(TimerState::Unknown, |last| TimerState::after(&last.kind))
             }
         };

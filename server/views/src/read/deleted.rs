@@ -10,6 +10,7 @@ use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, entry_rank};
 use memchr::memmem;
 
+use super::erased::{is_spent_timer, may_quote};
 use super::place::in_one_generation;
 use super::view::View;
 
@@ -30,8 +31,9 @@ pub fn is_deleted_in(view: &impl View, bundle: &Bundle, event: &EventRef<'_>) ->
 /// Does the same as [`is_deleted`], for an event that is not a stub.
 pub fn is_cut(view: &impl View, origin: &Origin, seq: Seq, stream: &str, kind: &str) -> bool {
     view.region(|region| {
-        is_in_cut(region, origin, seq, stream)
-            && !is_counted(stream, kind, |of| region.has_aggregates(of))
+        (is_in_cut(region, origin, seq, stream)
+            && !is_counted(stream, kind, |of| region.has_aggregates(of)))
+            || is_spent_timer(region, (origin, seq), stream, kind)
     })
 }
 
@@ -78,7 +80,7 @@ fn is_spent(region: &Region, one: &PlacedEvent) -> bool {
         || region.retention().deleted().copies().is_spent(stream, kind, one.origin(), *seq)
 }
 
-/// Returns true if any event of the bundle is deleted, or is a spent copy.
+/// Returns true if any event of the bundle is deleted, or may be shown without a part of its payload.
 pub(super) fn has_deleted(view: &impl View, bundle: &Bundle) -> bool {
     if bundle.is_compacted() {
         return true;
@@ -100,6 +102,8 @@ pub(super) fn has_deleted(view: &impl View, bundle: &Bundle) -> bool {
         events.any(|event| {
             deleted.has(event.stream, bundle.origin(), event.seq)
                 || deleted.copies().is_spent(event.stream, event.kind, bundle.origin(), event.seq)
+                || is_spent_timer(region, (bundle.origin(), event.seq), event.stream, event.kind)
+                || (has_cuts && may_quote(event))
         })
     })
 }

@@ -21,6 +21,7 @@ mod bells;
 mod copies;
 mod cuts;
 mod deleted;
+mod erased;
 mod error;
 mod filter;
 pub(crate) mod gaps;

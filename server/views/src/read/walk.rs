@@ -150,6 +150,8 @@ impl Batch {
             return None;
         }
         let event = without_spent_payload(view, event);
+        let event =
+            if self.skips_copies { super::erased::without_erased(view, event) } else { event };
         if self.payloads_required
             && let Some(holders) = event.event.withheld()
         {

@@ -81,13 +81,17 @@ impl Expiry {
         let expired_end = first_uncovered(view.store(), &snapshot, &self.cut)?;
         let idle_end = first_uncovered(view.store(), &snapshot, &older(due.here_ms)?)?;
         let listing = view.region(Region::listing);
+        let has_timers = listing.within(anabranch_core::timer::PREFIX).next().is_some();
         let mut done = expired_end;
         for (stream, head) in listing.of_category(category, self.done) {
             if head.last_position >= idle_end || is_gone(view, &stream, head.next_revision)? {
                 continue;
             }
-            if is_homed_elsewhere(view, &stream) {
-                // Only the home knows that no event is on its way. It may move here before it has deleted the stream.
+            // Only the home knows that no event is on its way. It may move here before it has deleted the stream.
+            // A timer may be cancelled without an event of the stream.
+            if is_homed_elsewhere(view, &stream)
+                || (has_timers && listing.has_waiting_timer(&stream))
+            {
                 done = done.min(head.last_position);
             } else if head.last_position < expired_end {
                 found.expired.push((stream, head.next_revision));

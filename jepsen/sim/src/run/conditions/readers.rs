@@ -74,7 +74,13 @@ impl Actor {
         boundary: &(Query, Within),
         order: Order,
     ) -> Result<Reading, ReadError> {
-        let (_, end) = self.client().read_all().payloads_required(false).order(order).collect_with_cursor().await?;
+        let (_, end) = self
+            .client()
+            .read_all()
+            .payloads_required(false)
+            .order(order)
+            .collect_with_cursor()
+            .await?;
         for _ in 0..LAST_READS {
             let other = self.any_boundary();
             self.read_whole(&other, &end).await?;

@@ -13,7 +13,7 @@ use anabranch_procedures::region::{Dial, Region};
 use anabranch_server::config::Config;
 use anabranch_server::env::{Net, dial_node};
 use anabranch_server::node::Certificates;
-use anabranch_workload::{Sites, Wanted};
+use anabranch_workload::{Sites, Wanted, unless_unconfirmed};
 use anyhow::{Context, Result};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -48,6 +48,8 @@ pub struct Operator {
     pub sites: SimSites,
     /// Seats and configurations of the nodes of the struck region.
     pub nodes: Vec<(Arc<Seat>, Config)>,
+    /// Seats of all nodes.
+    pub seats: Vec<Arc<Seat>>,
     pub regions: Vec<Region>,
     pub told: Arc<parking_lot::Mutex<Told>>,
     pub journal: Journal,
@@ -86,6 +88,7 @@ impl Operator {
                 .nodes_of(struck)
                 .map(|at| (cluster.seat(at).clone(), cluster.config(at)))
                 .collect(),
+            seats: shape.all_nodes().map(|at| cluster.seat(at).clone()).collect(),
             regions: (0..shape.regions()).map(region).collect(),
             told: Arc::default(),
             journal: cluster.journal().clone(),
@@ -130,7 +133,8 @@ impl Operator {
             setting,
             removed: false,
         });
-        self.persist("add users", async || Ok(client.change_access(users.clone()).await?)).await?;
+        let add = async || Ok(unless_unconfirmed(client.change_access(users.clone()).await)?);
+        self.persist("add users", add).await?;
         self.open_office(self.struck);
         self.pause(4..9).await;
         Ok(())
@@ -151,8 +155,8 @@ impl Operator {
             },
         ];
         let client = self.client(self.struck);
-        self.persist("revoke access", async || Ok(client.change_access(changes.clone()).await?))
-            .await?;
+        let revoke = async || Ok(unless_unconfirmed(client.change_access(changes.clone()).await)?);
+        self.persist("revoke access", revoke).await?;
         self.told.lock().has_revoked = true;
         Ok(())
     }

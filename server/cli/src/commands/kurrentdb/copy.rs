@@ -214,7 +214,8 @@ impl Copy {
         self.flush().await?;
         let found = self
             .client
-            .read_stream(&event.stream).payloads_required(false)
+            .read_stream(&event.stream)
+            .payloads_required(false)
             .from(From::Revision(revision))
             .limit(1)
             .collect()
@@ -321,7 +322,14 @@ fn new_event(one: &Event) -> NewEvent {
 }
 
 async fn last_of(client: &Client, stream: &str) -> Result<Option<anabranch_client::Event>> {
-    Ok(client.read_stream(stream).payloads_required(false).backwards().limit(1).collect().await?.pop())
+    Ok(client
+        .read_stream(stream)
+        .payloads_required(false)
+        .backwards()
+        .limit(1)
+        .collect()
+        .await?
+        .pop())
 }
 
 /// Returns true if the stream is closed for good here.

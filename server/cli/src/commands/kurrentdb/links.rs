@@ -34,7 +34,12 @@ impl<'a> Pins<'a> {
         let target =
             target_in(&link.kind, &link.payload).filter(|_| !link.metadata.contains_key(PIN));
         let Some((revision, stream)) = target else { return Ok(()) };
-        let read = self.client.read_stream(stream).payloads_required(false).from(From::Revision(revision)).limit(1);
+        let read = self
+            .client
+            .read_stream(stream)
+            .payloads_required(false)
+            .from(From::Revision(revision))
+            .limit(1);
         let next = match read.collect().await {
             Ok(mut events) => events.pop(),
             Err(error) if error.is_unreachable() => return Err(explain(error)),

@@ -3,22 +3,20 @@
 use std::collections::HashMap;
 use std::io::{IsTerminal, stderr, stdin};
 
-use anabranch_client::{Client, ReadError, Scope};
+use anabranch_client::{Client, Filter, ReadError, Scope};
+use anabranch_core::names::Categories;
 use anabranch_core::retention::RetentionPolicy;
 use anyhow::{Result, ensure};
 
 use crate::commands::print::clean;
 
-/// Fails unless the user agrees. Asks only at a terminal, and only if events may be deleted.
+/// Fails unless the user agrees. Asks only if events may be deleted.
 pub async fn confirm(
     client: &Client,
     scope: &Scope,
     policy: RetentionPolicy,
     now_ms: u64,
 ) -> Result<()> {
-    if !stdin().is_terminal() || !stderr().is_terminal() {
-        return Ok(());
-    }
     let effect = match beyond(client, scope, policy, now_ms).await {
         Ok((0, _)) => return Ok(()),
         Ok((beyond, all)) => {
@@ -30,6 +28,10 @@ pub async fn confirm(
             "This retention policy may delete events of {scope}, for good. They cannot be counted: {error}."
         ),
     };
+    ensure!(
+        stdin().is_terminal() && stderr().is_terminal(),
+        "the retention policy was not set. {effect} Pass --yes to accept that"
+    );
     let idle = policy
         .max_idle_ms
         .map(|ms| format!(" It keeps no stream that is idle for {}.", in_words(ms.get())));
@@ -59,15 +61,25 @@ async fn beyond(
     RetentionPolicy { rule, max_idle_ms, .. }: RetentionPolicy,
     now_ms: u64,
 ) -> Result<(u64, u64), ReadError> {
-    let mut events = match scope {
-        Scope::Category(name) => client.read_category(name).events(),
-        Scope::Stream(name) => client.read_stream(name).events(),
+    let read = match scope {
+        Scope::Category(name) => match Categories::of(name) {
+            Categories::One(name) => client.read_category(name),
+            Categories::Beginning("") => client.read_all(),
+            Categories::Beginning(start) => {
+                client.read_all().filter(Filter::new().stream_prefixes([start]))
+            }
+        },
+        Scope::Stream(name) => client.read_stream(name),
     };
+    let mut events = read.payloads_required(false).events();
     let oldest_ms = rule.max_age_ms.map_or(0, |age| now_ms.saturating_sub(age.get()));
     // Number of the events of each stream that are young enough, and the time of its newest one.
     let mut streams = HashMap::<String, (u64, u64)>::new();
     let (mut old, mut all) = (0, 0);
     while let Some(event) = events.next().await.transpose()? {
+        if event.stream.starts_with('$') {
+            continue;
+        }
         all += 1;
         let written_ms = event.unix_ms();
         if written_ms < oldest_ms {

@@ -9,6 +9,7 @@ use anabranch_core::event::LINK;
 use anabranch_core::groups::{
     CLIENT_GONE, Group, LANES_MAX, Outcome, PARKED_MAX, Receipt, Settings, Why,
 };
+use anabranch_core::subject::SUBJECT;
 use anabranch_core::{Context, Dot, EventView, Refusal};
 use anabranch_log::store::StoreError;
 use anabranch_views::read::groups::by_dots;
@@ -18,9 +19,11 @@ use crate::shard::Shard;
 
 /// Largest number of events that have failed and will come again. A dispatch holds fewer streams than this.
 const FAILING_MAX: usize = LANES_MAX + 2 * PARKED_MAX;
-/// Reasons that are recorded for the failure of a resident event, and of a link.
+/// Reasons that are recorded for the failure of a resident event, of one with a subject, and of a link.
 const NOT_KEPT: &str = "it is resident, so the reason is not kept";
-const NOT_KEPT_FOR_LINK: &str = "it may link to a resident event, so the reason is not kept";
+const NOT_KEPT_FOR_SUBJECT: &str = "it has a subject, so the reason is not kept";
+const NOT_KEPT_FOR_LINK: &str =
+    "it may link to a resident event or to one with a subject, so the reason is not kept";
 
 /// Returns the failures that must not be recorded: [`Why::NotOwner`] for an event that is not for the group, and
 /// [`Why::Full`] for one that the group has no room for.
@@ -66,7 +69,8 @@ pub(in crate::gateway) async fn refused_failures(
     Ok(refused)
 }
 
-/// Replaces the reasons for which resident events have failed. A reason may quote the payload, and goes to all regions.
+/// Replaces the reasons for which resident events, or those with a subject, have failed. A reason may quote the payload. It goes
+/// to all regions, and no key encrypts it.
 ///
 /// The consumer of a link may have got the payload of its target. By now, that target may be deleted, so no link is trusted.
 pub(super) async fn hide_reasons(
@@ -75,7 +79,8 @@ pub(super) async fn hide_reasons(
 ) -> Result<(), Refusal> {
     let failures = settled.iter().filter(|(_, outcome)| *outcome != Outcome::Done);
     let dots: Vec<_> = failures.map(|(receipt, _)| receipt.dot.clone()).collect();
-    if dots.is_empty() || shard.state().region(|region| region.residency().is_empty()) {
+    let has_keys = shard.state().keys().is_some();
+    if dots.is_empty() || (!has_keys && shard.state().region(|it| it.residency().is_empty())) {
         return Ok(());
     }
     let store = shard.state().store().clone();
@@ -97,6 +102,8 @@ fn replacement(event: &EventView) -> Option<&'static str> {
     // A stub has lost its label.
     if event.is_resident() || event.is_stub() {
         Some(NOT_KEPT)
+    } else if event.metadata().iter().any(|(key, _)| **key == *SUBJECT) {
+        Some(NOT_KEPT_FOR_SUBJECT)
     } else {
         (*event.kind == *LINK).then_some(NOT_KEPT_FOR_LINK)
     }

@@ -134,11 +134,12 @@ impl Reign {
         self.memory = Memory::Forgetful(Box::new(forgetful));
     }
 
-    /// Asks another node to lead, if this node's clock is doubted or its log is damaged, and it is time to ask. A leader
-    /// with a damaged log could not fill the node that is to replace it.
+    /// Asks another node to lead, if this node's clock is doubted, its disk is full or its log is damaged, and it is time
+    /// to ask. A leader with a damaged log could not fill the node that is to replace it.
     pub(super) fn hand_over(&mut self, lead: &mut Lead, fitness: &Fitness) {
         let why = match fitness {
             Fitness::Doubted(_) => Some("clock doubted"),
+            _ if lead.log.lack().is_some() => Some("log cannot grow"),
             _ => lead.state.store().damage().map(|_| "log damaged"),
         };
         lead.watch.want_successor(why.is_some());

@@ -103,7 +103,8 @@ impl Keeper {
         let mut keeper = Self {
             allowed_ms: ms(allowed).unsigned_abs(),
             floor_ms,
-            ceiling_ms: before_leap.map_or(latest_ms, |it| it.clamp(floor_ms + ms(LEAP), latest_ms)),
+            ceiling_ms: before_leap
+                .map_or(latest_ms, |it| it.clamp(floor_ms + ms(LEAP), latest_ms)),
             past,
             kept: None,
             slewed: now.monotonic,
@@ -192,7 +193,8 @@ impl Keeper {
     fn take_over(&mut self, now: Reading) {
         let mut own = self.kept;
         for (theirs, is_abroad) in self.counts() {
-            if let Some(own) = own.as_mut().filter(|own| self.agree(own.offset_ms, theirs.offset_ms))
+            if let Some(own) =
+                own.as_mut().filter(|own| self.agree(own.offset_ms, theirs.offset_ms))
             {
                 if self.wins(theirs, *own, now) {
                     (own.since_ms, own.support) = (theirs.since_ms, theirs.support);

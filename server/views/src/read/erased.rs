@@ -1,0 +1,61 @@
+//! The store's own events that repeat parts of other events. Once those are deleted, ordinary readers do not get these parts.
+
+use anabranch_core::groups::{self, Outcome, Record};
+use anabranch_core::{EventRef, EventView, Origin, Region, Seq, rights, timer};
+use anabranch_log::store::PlacedEvent;
+
+use super::view::View;
+
+/// Returns true if an event holds a timer that has ended, and that a deletion of the timer's stream covers.
+pub(super) fn is_spent_timer(
+    region: &Region,
+    (origin, seq): (&Origin, Seq),
+    stream: &str,
+    kind: &str,
+) -> bool {
+    kind == timer::SCHEDULED
+        && timer::parts(stream)
+            .is_some_and(|(of, _)| region.retention().deleted().has(of, origin, seq))
+        && region.stream(stream).is_some_and(|head| head.next_revision > 1)
+}
+
+/// Returns true if [`without_erased`] may change an event that is not deleted itself.
+pub(super) fn may_quote(event: &EventRef<'_>) -> bool {
+    groups::name_in(event.stream).is_some() && failures(event.kind, event.payload).is_some()
+}
+
+/// Removes from a change of rights the other operations, if it is deleted. Removes from a record of a consumer group the reasons
+/// of the failures that are over: a reason may quote its event, and a deletion ends the failure.
+#[inline]
+pub(super) fn without_erased(view: &impl View, mut one: PlacedEvent) -> PlacedEvent {
+    if one.event.is_of_the_store()
+        && let Some(payload) = view.region(|region| erased(region, one.origin(), &one.event))
+    {
+        one.event.payload = payload;
+    }
+    one
+}
+
+fn erased(region: &Region, origin: &Origin, event: &EventView) -> Option<bytes::Bytes> {
+    let deleted = Some(region.retention().deleted()).filter(|deleted| !deleted.is_empty())?;
+    if *event.kind == *rights::EVENT_TYPE && deleted.has(&event.stream, origin, event.seq) {
+        return rights::without_other_fields(&event.payload).map(Into::into);
+    }
+    let name = groups::name_in(&event.stream)?;
+    let mut settled = failures(&event.kind, &event.payload)?;
+    let group = region.groups().named(name).ok();
+    for (receipt, outcome) in &mut settled {
+        if let Outcome::Retry(reason) | Outcome::Park(reason) = outcome
+            && group.is_none_or(|group| group.receipt_of_failed(&receipt.dot).is_none())
+        {
+            reason.clear();
+        }
+    }
+    Some(Record::Settled(settled).event(name).payload)
+}
+
+/// Returns the attempts that a record ends, if one of them has failed.
+fn failures(kind: &str, payload: &[u8]) -> Option<Vec<(groups::Receipt, Outcome)>> {
+    let Record::Settled(settled) = Record::read(kind, payload).ok()? else { return None };
+    settled.iter().any(|(_, outcome)| *outcome != Outcome::Done).then_some(settled)
+}
