@@ -1,7 +1,7 @@
 """KurrentDB's clients in a region that a residency rule excludes."""
 
-import json
 from collections.abc import Callable
+from functools import partial
 
 from cluster import SOON, Cluster, eventually
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
@@ -27,12 +27,10 @@ def assert_refused(work: Callable[[], object]) -> None:
 def check_reads(eu: KurrentDBClient, us: KurrentDBClient) -> None:
     (original,) = eu.get_stream("patient-1")
     assert original.data == SECRET
-    found = [us.get_stream(name, resolve_links=True)[-1] for name in ["patient-1", "$ce-patient", "$et-Admitted", "ward-1"]]
-    (filtered,) = us.read_all(filter_include=["Admit.*"])
-    for event in [*found, filtered]:
-        assert (event.id, event.type, event.content_type) == (original.id, "$withheld", "application/json"), event
-        assert json.loads(event.data) == {"type": "Admitted", "regions": ["eu"]}
-        assert json.loads(event.metadata) == {"by": 1, "$withheld": "eu"}
+    for name in ["patient-1", "$ce-patient", "$et-Admitted", "ward-1"]:
+        assert_refused(partial(us.get_stream, name, resolve_links=True))
+    assert_refused(lambda: list(us.read_all(filter_include=["Admit.*"])))
+    assert [event.type for event in us.read_all(filter_include=["Clean.*"])] == ["Cleaned"]
 
 
 def check_subscriptions(eu: KurrentDBClient, us: KurrentDBClient) -> None:
@@ -64,4 +62,4 @@ def payloads_stay_with_their_holder(cluster: Cluster, eu: KurrentDBClient, us: K
     check_subscriptions(eu, us)
     assert_refused(lambda: append(us, "patient-2", "Admitted", SECRET))
     us.delete_stream("patient-1", current_version=0, timeout=SOON)
-    return "reads get placeholders, and persistent subscriptions stop"
+    return "reads and persistent subscriptions stop"

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use anabranch_base::utc::parse_date_ms;
 pub use anabranch_core::event::LINK;
 use anabranch_core::happened::{RECOVERED_KEY, RENAMED_KEY, TIME_KEY, parse_time};
-use anabranch_core::residency::WITHHELD;
 use anabranch_core::retention::TOMBSTONED;
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::subject::FORGOTTEN;
@@ -24,7 +23,7 @@ use tonic::Status;
 use super::error::missing;
 use super::link::PIN;
 use super::marker::DELETES;
-use super::{subject, tags, withheld};
+use super::{subject, tags};
 
 /// Keys of the facts that KurrentDB keeps with each event. The content type is also a key of our metadata.
 pub(super) const TYPE: &str = "type";
@@ -241,11 +240,6 @@ pub(super) fn recorded(
     if pairs.contains_key(FORGOTTEN) {
         subject::mark_forgotten(pairs);
         // Clients would fail to parse the empty payload as JSON.
-        pairs.remove(CONTENT_TYPE);
-    }
-    if kind == WITHHELD {
-        withheld::mark(pairs);
-        // It describes the original payload.
         pairs.remove(CONTENT_TYPE);
     }
     let pairs = pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));

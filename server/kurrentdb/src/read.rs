@@ -378,6 +378,8 @@ impl KurrentDb {
             .into(),
             from: Some(from),
             follow: way == Way::Following,
+            // The client's filter comes first. Only a withheld event that passes it ends the read.
+            payloads_required: Some(false),
             filter: Some(v1::Filter { types, ..Default::default() }),
             ..Default::default()
         })

@@ -12,13 +12,13 @@ use anabranch_proto::{kurrentdb as wire, v1};
 use futures_util::TryStreamExt;
 use tonic::{Code, Status};
 
-use super::KurrentDb;
-use super::error::unreadable;
+use super::error::{refused, unreadable};
 use super::event::{BINARY, LINK, Uuids, dot_in, id_in, named, recorded, system};
 use super::filter::Source;
 use super::link::{GONE, PIN, pin_of, search, target_in};
 use super::position::Mark;
 use super::position::lives::GlobalMarks;
+use super::{KurrentDb, withheld};
 
 /// The way in which one reader gets its events.
 pub(super) struct Show {
@@ -61,16 +61,20 @@ impl Show {
         redact(self.door.state(), &mut event);
         let position = self.position_of(&event);
         let made_up = Source::of(&self.source).has_links().then(|| self.link_to(&event, position));
+        let shown = |event: v1::RecordedEvent| {
+            let position = self.position_of(&event);
+            match withheld::refusal(&event) {
+                Some(withheld) => Err(refused(withheld)),
+                None => Ok(recorded(event, position, self.uuids)),
+            }
+        };
         let (event, link) = if !self.resolves_links {
-            (made_up.or_else(|| Some(recorded(event, position, self.uuids))), None)
+            (Some(made_up.map_or_else(|| shown(event), Ok)?), None)
         } else if event.r#type == LINK {
-            let target = self.door.target_of(&self.pass, &event).await?.map(|target| {
-                let position = self.position_of(&target);
-                recorded(target, position, self.uuids)
-            });
-            (target, made_up.or_else(|| Some(recorded(event, position, self.uuids))))
+            let target = self.door.target_of(&self.pass, &event).await?.map(shown).transpose()?;
+            (target, Some(made_up.map_or_else(|| shown(event), Ok)?))
         } else {
-            (Some(recorded(event, position, self.uuids)), made_up)
+            (Some(shown(event)?), made_up)
         };
         Ok(wire::ReadEvent { event, link, position: Some(position), retries: None })
     }
@@ -192,6 +196,7 @@ impl KurrentDb {
             target,
             from: Some(From::Revision(revision)),
             max_events: 1,
+            payloads_required: Some(false),
             ..Default::default()
         };
         let mut frames = self.frames(pass, request).await?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_client::event;
 use anabranch_client::wire::StatusResponse;
 use anabranch_core::Refusal;
 use anabranch_core::sequencer::Submission;
