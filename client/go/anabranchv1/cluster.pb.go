@@ -1286,11 +1286,14 @@ type ChangeRegionRequest struct {
 	Why        string `protobuf:"bytes,8,opt,name=why,proto3" json:"why,omitempty"` // for the same goals: reason, for people. At most 1,024 bytes
 	// For SEAL and RENEW: take over the region's rights to bounded counters. If it has spent some in events that
 	// are lost, these amounts can be spent again.
-	TakeRights    bool   `protobuf:"varint,9,opt,name=take_rights,json=takeRights,proto3" json:"take_rights,omitempty"`
-	From          string `protobuf:"bytes,10,opt,name=from,proto3" json:"from,omitempty"`                                      // for LIFT: a region that may give the events without signatures, until the leader changes
-	LosePayloads  bool   `protobuf:"varint,11,opt,name=lose_payloads,json=losePayloads,proto3" json:"lose_payloads,omitempty"` // for SEAL, RENEW and LEAVE: go on although the region is the last holder of some payloads
-	HoldTimers    bool   `protobuf:"varint,12,opt,name=hold_timers,json=holdTimers,proto3" json:"hold_timers,omitempty"`       // for SEAL and RENEW: no timer fires until the lost events of the region are recovered
-	StrictChecks  bool   `protobuf:"varint,13,opt,name=strict_checks,json=strictChecks,proto3" json:"strict_checks,omitempty"` // for JOIN and PROMOTE of a second writing region: as in UpgradeRequest
+	TakeRights   bool   `protobuf:"varint,9,opt,name=take_rights,json=takeRights,proto3" json:"take_rights,omitempty"`
+	From         string `protobuf:"bytes,10,opt,name=from,proto3" json:"from,omitempty"`                                      // for LIFT: a region that may give the events without signatures, until the leader changes
+	LosePayloads bool   `protobuf:"varint,11,opt,name=lose_payloads,json=losePayloads,proto3" json:"lose_payloads,omitempty"` // for SEAL, RENEW and LEAVE: go on although the region is the last holder of some payloads
+	HoldTimers   bool   `protobuf:"varint,12,opt,name=hold_timers,json=holdTimers,proto3" json:"hold_timers,omitempty"`       // for SEAL and RENEW: no timer fires until the lost events of the region are recovered
+	// For SEAL and RENEW: let the region's timers fire, although lost events may have cancelled them. If such timers wait
+	// and are not held, the change is refused without this or `hold_timers`.
+	FireTimers    bool `protobuf:"varint,14,opt,name=fire_timers,json=fireTimers,proto3" json:"fire_timers,omitempty"`
+	StrictChecks  bool `protobuf:"varint,13,opt,name=strict_checks,json=strictChecks,proto3" json:"strict_checks,omitempty"` // for JOIN and PROMOTE of a second writing region: as in UpgradeRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1391,6 +1394,13 @@ func (x *ChangeRegionRequest) GetLosePayloads() bool {
 func (x *ChangeRegionRequest) GetHoldTimers() bool {
 	if x != nil {
 		return x.HoldTimers
+	}
+	return false
+}
+
+func (x *ChangeRegionRequest) GetFireTimers() bool {
+	if x != nil {
+		return x.FireTimers
 	}
 	return false
 }
@@ -1935,7 +1945,7 @@ const file_anabranch_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"GlobalMark\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x14\n" +
-	"\x05chain\x18\x02 \x01(\fR\x05chain\"\x95\x04\n" +
+	"\x05chain\x18\x02 \x01(\fR\x05chain\"\xb6\x04\n" +
 	"\x13ChangeRegionRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06region\x18\a \x01(\tR\x06region\x12:\n" +
@@ -1950,7 +1960,9 @@ const file_anabranch_v1_cluster_proto_rawDesc = "" +
 	" \x01(\tR\x04from\x12#\n" +
 	"\rlose_payloads\x18\v \x01(\bR\flosePayloads\x12\x1f\n" +
 	"\vhold_timers\x18\f \x01(\bR\n" +
-	"holdTimers\x12#\n" +
+	"holdTimers\x12\x1f\n" +
+	"\vfire_timers\x18\x0e \x01(\bR\n" +
+	"fireTimers\x12#\n" +
 	"\rstrict_checks\x18\r \x01(\bR\fstrictChecks\"\x9c\x01\n" +
 	"\x04Goal\x12\x14\n" +
 	"\x10GOAL_UNSPECIFIED\x10\x00\x12\b\n" +

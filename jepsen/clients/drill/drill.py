@@ -118,7 +118,7 @@ class Drill:
 
     def renew(self, region: str, successor: str) -> None:
         self.say(f"renew {region} in {successor}")
-        self.world.insist(successor, "regions", "rebuild", region, "--within", "60", operator=True)
+        self.world.insist(successor, "regions", "rebuild", region, "--fire-timers", "--within", "60", operator=True)
         self.world.start(region)
         self.move_pinned(region, region)
 
@@ -137,7 +137,7 @@ class Drill:
         self.losses.append(Loss(region, began, time.monotonic(), region == self.home, is_recovered))
         self.troubles.finish()
         self.say(f"seal {region} in {successor}")
-        world.insist(successor, "regions", "remove", region, operator=True)
+        world.insist(successor, "regions", "remove", region, "--fire-timers", operator=True)
         self.home = successor if region == self.home else self.home
         self.move_pinned(region, successor)
         world.heal()

@@ -146,7 +146,8 @@ pub(super) fn of_region(request: &v1::ChangeRegionRequest) -> String {
         format!(", unsigned from {:.63}", request.from)
     };
     let loss = if request.lose_payloads { ", giving up payloads" } else { "" };
-    format!("{:?} region {:.63}{alone}{from}{loss}", request.goal(), request.region)
+    let timers = if request.fire_timers { ", firing its timers" } else { "" };
+    format!("{:?} region {:.63}{alone}{from}{loss}{timers}", request.goal(), request.region)
 }
 
 /// Answer to a change of the members that comes to the API's port.
@@ -260,6 +261,10 @@ const BORN_WITHIN: Duration = Duration::from_secs(3);
 
 fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     let wanted = message.goal();
+    if message.hold_timers && message.fire_timers {
+        return Err(invalid("fire_timers", "cannot be set together with hold_timers", 0, 0));
+    }
+    let has_chosen_timers = message.hold_timers || message.fire_timers;
     let v1::ChangeRegionRequest {
         gossip, accept_loss, why, take_rights, lose_payloads, from, ..
     } = message;
@@ -273,7 +278,7 @@ fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     }
     let deciders =
         if accept_loss.is_empty() { Deciders::Majority } else { Deciders::Alone(accept_loss) };
-    let terms = Terms { deciders, why, take_rights, lose_payloads };
+    let terms = Terms { deciders, why, take_rights, lose_payloads, has_chosen_timers };
     Ok(match wanted {
         Wanted::Unspecified => return Err(invalid("goal", "is missing", 0, 0)),
         Wanted::Join if gossip.is_empty() || !gossip.iter().all(|at| is_address(at)) => {

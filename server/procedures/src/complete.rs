@@ -239,6 +239,8 @@ impl<'a> Plan<'a> {
             region: region.to_owned(),
             goal: goal.into(),
             take_rights,
+            // The first step has made the choice, and firing ends no hold.
+            fire_timers: true,
             ..Default::default()
         };
         self.region.change_region(&change, ATTEMPT).await.map(drop)

@@ -122,7 +122,14 @@ impl Plan<'_> {
     }
 
     async fn change(&self, goal: Goal, hold_timers: bool) -> Result<()> {
-        let change = ChangeRegionRequest { goal: goal.into(), hold_timers, ..self.change.clone() };
+        // The removal has made the choice, and firing ends no hold.
+        let fire_timers = !hold_timers;
+        let change = ChangeRegionRequest {
+            goal: goal.into(),
+            hold_timers,
+            fire_timers,
+            ..self.change.clone()
+        };
         self.kept.change_region(&change, ATTEMPT).await.map(drop)
     }
 }

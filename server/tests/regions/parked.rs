@@ -17,6 +17,7 @@ const PARK: Goal = Goal::Park(Terms {
     why: String::new(),
     take_rights: false,
     lose_payloads: false,
+    has_chosen_timers: false,
 });
 
 /// Asks `at` to change what `region` is.

@@ -25,14 +25,21 @@ fn first_goal(cluster: &Cluster, kind: Kind, region: usize) -> Goal {
     let is_alone = cluster.shape().regions() == 2;
     let deciders =
         if is_alone { Deciders::Alone("it is gone".to_owned()) } else { Deciders::Majority };
-    let terms =
-        Terms { deciders, why: "a fault".to_owned(), take_rights: true, lose_payloads: true };
+    let terms = Terms {
+        deciders,
+        why: "a fault".to_owned(),
+        take_rights: true,
+        lose_payloads: true,
+        has_chosen_timers: true,
+    };
     match kind {
         Kind::RenewedRegion => Goal::Renew(terms),
         Kind::JoinedRegion => Goal::Join(cluster.gossip_of(region)),
         Kind::SealedRegion => Goal::Seal(terms),
         Kind::StandbyRegion => Goal::SwitchOver,
-        Kind::LeftRegion => Goal::Leave(Terms { lose_payloads: true, ..Terms::default() }),
+        Kind::LeftRegion => {
+            Goal::Leave(Terms { lose_payloads: true, has_chosen_timers: true, ..Terms::default() })
+        }
         _ => Goal::Park(terms),
     }
 }

@@ -6,6 +6,7 @@ use super::admit::{Predicted, not_held_by_all};
 use super::{Expectation, Expected, Sequencer, Submission};
 use crate::class::{Home, Lookup};
 use crate::event::{Event, Request, category};
+use crate::id::RegionName;
 use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal, TimerState, WrongRevision};
 use crate::region::Region;
@@ -27,6 +28,12 @@ impl Region {
                 last_home(self.homes(), stream).is_some_and(|last| self.speaks_for(&last.region))
             }
         }
+    }
+
+    /// Returns the region in whose name the timers of a stream are cancelled and fired.
+    pub fn home_of_timers<'a>(&'a self, stream: &'a str) -> Option<&'a RegionName> {
+        let home = self.homes().of(stream).or_else(|| last_home(self.homes(), stream));
+        home.map(|home| &home.region)
     }
 }
 

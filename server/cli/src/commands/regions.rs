@@ -82,7 +82,7 @@ pub enum Command {
         /// Keep the events that only the old disks hold, such as the other branch of a fork. The command shows its
         /// plan, removes the region, recovers its events from the node at this address, rebuilds it, and verifies.
         /// --within counts for each step
-        #[arg(long, value_name = "URL", conflicts_with_all = ["json", "hold_timers"])]
+        #[arg(long, value_name = "URL", conflicts_with_all = ["json", "hold_timers", "fire_timers"])]
         recover_from: Option<String>,
         #[command(flatten)]
         connect: Connect,
@@ -143,6 +143,10 @@ pub struct End {
     /// cancels one. `anabranch timers release` also ends the hold
     #[arg(long)]
     hold_timers: bool,
+    /// Let the region's timers fire, although lost events may have cancelled them. If such timers wait, the command
+    /// needs this or --hold-timers
+    #[arg(long, conflicts_with = "hold_timers")]
+    fire_timers: bool,
 }
 
 /// Change about a region that does not answer
@@ -198,9 +202,12 @@ pub async fn run(command: Command) -> Result<Exit> {
             },
         )
     };
-    let with_end = |goal, End { loss, take_rights, lose_payloads, hold_timers }| {
+    let with_end = |goal, End { loss, take_rights, lose_payloads, hold_timers, fire_timers }| {
         let (change, message) = with_loss(goal, loss);
-        (change, ChangeRegionRequest { take_rights, lose_payloads, hold_timers, ..message })
+        (
+            change,
+            ChangeRegionRequest { take_rights, lose_payloads, hold_timers, fire_timers, ..message },
+        )
     };
     let (change, message) = match command {
         Command::List(reach) => return list(&reach).await,

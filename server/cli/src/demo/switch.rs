@@ -50,7 +50,7 @@ pub enum Order {
     },
     /// Force-remove a region that is killed or cut off; this cannot be undone
     ///
-    /// This runs `anabranch regions remove` in the first other running region, which takes over the homes.
+    /// This runs `anabranch regions remove --fire-timers` in the first other running region, which takes over the homes.
     #[command(name = "remove")]
     Seal {
         /// Region to remove
@@ -153,7 +153,9 @@ async fn seal(cluster: &Cluster, lost: usize, names: &[String]) -> anyhow::Resul
     let successor =
         successor.with_context(|| format!("no other region runs to remove {region}"))?;
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["regions", "remove", region, "--config"]).arg(cluster.config_file(successor));
+    command
+        .args(["regions", "remove", region, "--fire-timers", "--config"])
+        .arg(cluster.config_file(successor));
     let done = command.kill_on_drop(true).output().await.context("run `regions remove`")?;
     let problem = String::from_utf8_lossy(&done.stderr);
     ensure!(done.status.success(), "{}", problem.trim().trim_start_matches("error: "));

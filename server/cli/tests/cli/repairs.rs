@@ -127,9 +127,10 @@ async fn a_timer_that_began_and_ended_in_the_lost_region_keeps_its_outcome() {
 
 #[tokio::test]
 async fn a_hold_saves_a_sale_and_without_one_its_ticket_is_left_out_too() {
-    for (flags, expected) in
-        [("", &["Held", "Expired"][..]), (" --hold-timers", &["Held", "Sold", "Ticket"])]
-    {
+    for (flags, expected) in [
+        (" --fire-timers", &["Held", "Expired"][..]),
+        (" --hold-timers", &["Held", "Sold", "Ticket"]),
+    ] {
         let (_dir, [mut eu, mut us]) = box_office();
         let in_eu = client("eu", &eu);
         for seat in [1, 2] {
@@ -144,7 +145,8 @@ async fn a_hold_saves_a_sale_and_without_one_its_ticket_is_left_out_too() {
             at(&us, "regions remove eu --dry-run").contains("2 timers are overdue")
         });
         at(&us, &format!("regions remove eu --accept-loss test{flags}"));
-        if flags.is_empty() {
+        let fires = flags.contains("fire");
+        if fires {
             await_timers(&us, 0);
         } else {
             assert!(at(&us, "status").contains("timers are held (eu), and 2 are overdue"));
@@ -152,7 +154,7 @@ async fn a_hold_saves_a_sale_and_without_one_its_ticket_is_left_out_too() {
         let said = recover(&mut eu, &us);
         await_timers(&us, 0);
         assert_eq!(kinds(&us, "seat-1").await, expected, "{said}");
-        assert_eq!(said.contains("Ticket  left out: it follows"), flags.is_empty(), "{said}");
+        assert_eq!(said.contains("Ticket  left out: it follows"), fires, "{said}");
         assert_eq!(kinds(&us, "seat-2").await, ["Held", "Expired"]);
     }
 }
@@ -244,4 +246,46 @@ fn a_removal_that_is_refused_leaves_no_hold() {
             .unwrap_err();
         assert_eq!(at(&us, "timers release"), "timers are not held\n");
     }
+}
+
+fn assert_needs_a_choice(region: &Region, command: &str) {
+    let said = try_at(region, command).unwrap_err();
+    assert!(said.contains("--hold-timers") && said.contains("--fire-timers"), "{said}");
+}
+
+#[tokio::test]
+async fn a_removal_needs_a_choice_while_a_timer_of_the_lost_region_waits() {
+    let (_dir, [mut eu, mut us]) = box_office();
+    let in_eu = client("eu", &eu);
+    hold(&in_eu, 1, HOUR).await.unwrap();
+    cut_off(&eu, &mut us);
+    sell(&in_eu, 1).await.unwrap();
+    eu.kill();
+    us.start();
+    let remove = "regions remove eu --accept-loss test";
+    assert_needs_a_choice(&us, remove);
+    assert!(!at(&us, "regions list").contains("removed"));
+    at(&us, "timers hold");
+    at(&us, remove);
+}
+
+#[tokio::test]
+async fn ended_timers_and_those_of_other_regions_need_no_choice() {
+    let (_dir, [mut eu, mut us]) = box_office();
+    at(&us, "homes declare lot us --wait");
+    at(&us, "append lot-1 Closed --timer end --delay 1hour");
+    let in_eu = client("eu", &eu);
+    hold(&in_eu, 1, HOUR).await.unwrap();
+    sell(&in_eu, 1).await.unwrap();
+    cut_off(&eu, &mut us);
+    remove(&mut eu, &mut us, "");
+    assert_eq!(at(&us, "timers list").lines().count(), 1);
+}
+
+#[tokio::test]
+async fn a_region_that_leaves_needs_no_choice() {
+    let (_dir, [eu, us]) = box_office();
+    hold(&client("eu", &eu), 1, HOUR).await.unwrap();
+    at(&us, "regions leave eu");
+    assert_eq!(at(&us, "timers list").lines().count(), 1);
 }

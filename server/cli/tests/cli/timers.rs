@@ -151,7 +151,7 @@ async fn the_successor_fires_and_a_recovery_repeats_no_firing() {
     let seen = read(&in_eu, "seat-1").await;
     eu.kill();
     us.start();
-    at(&us, "regions remove eu --accept-loss test");
+    at(&us, "regions remove eu --accept-loss test --fire-timers");
     await_timers(&us, 1);
 
     eu.spawn(anabranch::<&str>([]));
@@ -185,7 +185,7 @@ async fn a_recovery_leaves_out_the_appends_that_rest_on_a_cancellation_that_came
     await_timers(&eu, 0);
     eu.kill();
     us.start();
-    at(&us, "regions remove eu --accept-loss test");
+    at(&us, "regions remove eu --accept-loss test --fire-timers");
     await_timers(&us, 0);
 
     eu.spawn(anabranch::<&str>([]));

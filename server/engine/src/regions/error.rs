@@ -99,6 +99,15 @@ pub enum ChangeError {
         /// Regions that may hold its events, or be their home.
         holders: String,
     },
+    /// The successor would fire timers whose cancellations may be lost.
+    #[error(
+        "timers of {region} wait, and its lost events may have cancelled some of them. Add --hold-timers if you may \
+         recover those events, or --fire-timers to let the timers fire (docs/develop/timers.md#hold-timers)"
+    )]
+    Timers {
+        /// Region whose log was to be sealed, or whose homes were to be taken over.
+        region: RegionName,
+    },
     /// The guest would bring back events that were reported lost.
     #[error(
         "{region} has taken events from {sealed} that the members gave up; save them with `anabranch export` in \

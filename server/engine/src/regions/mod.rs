@@ -14,6 +14,7 @@ mod renew;
 mod seal;
 mod silence;
 mod standby;
+mod timers;
 mod trust;
 mod unattended;
 mod vote;
@@ -79,6 +80,8 @@ pub struct Terms {
     pub take_rights: bool,
     /// True if a log may be sealed although it is the last holder of some payloads.
     pub lose_payloads: bool,
+    /// True if the operator has chosen to hold the timers of a log that is sealed, or to let them fire.
+    pub has_chosen_timers: bool,
 }
 
 /// Regions that have to agree.

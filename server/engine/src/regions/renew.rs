@@ -18,10 +18,11 @@ impl Procedure<'_> {
         if self.look(wish)?.is_some() {
             self.check_copies(terms).await?;
             self.check_branches().await?;
+            self.check_timers(terms).await?;
         }
         self.decide(&terms.deciders, wish).await?;
         if self.look(|state, _| self.status(state))? == Status::Sealed {
-            self.inherit(terms.take_rights).await?;
+            self.inherit(terms).await?;
         }
         self.join(&[]).await
     }

@@ -32,7 +32,7 @@ impl Procedure<'_> {
         {
             return Ok(());
         }
-        self.inherit(terms.take_rights).await
+        self.inherit(terms).await
     }
 
     async fn decide_seal(&self, terms: &Terms) -> Result<(), ChangeError> {
@@ -50,6 +50,7 @@ impl Procedure<'_> {
         if self.look(wish)?.is_some() {
             self.check_copies(terms).await?;
             self.check_branches().await?;
+            self.check_timers(terms).await?;
         }
         self.decide(&terms.deciders, wish).await
     }
@@ -59,7 +60,7 @@ impl Procedure<'_> {
     }
 
     /// Waits until all events of the sealed region are here that will ever come. Then takes over what it had.
-    pub(super) async fn inherit(&self, take_rights: bool) -> Result<(), ChangeError> {
+    pub(super) async fn inherit(&self, terms: &Terms) -> Result<(), ChangeError> {
         let region = self.region;
         self.await_known().await?;
         if let Some(parked) = self.look(|state, _| {
@@ -71,13 +72,15 @@ impl Procedure<'_> {
             );
             return Err(ChangeError::Unfinished { waited: self.waited(), problem });
         }
+        // Other members may have brought more timers since the seal.
+        self.check_timers(terms).await?;
         let last =
             self.look(|state, _| state.life_of(region).map_or(0, |life| state.head(life).seq.0));
         tracing::warn!(%region, last,
             "a region is removed; if it has acknowledged events after this number, they are lost"
         );
         loop {
-            let events = self.look(|state, _| self.to_take(state, take_rights))?;
+            let events = self.look(|state, _| self.to_take(state, terms.take_rights))?;
             if events.is_empty() {
                 return Ok(());
             }

@@ -45,6 +45,7 @@ impl Procedure<'_> {
     }
 
     pub(super) async fn leave(&self, terms: &Terms) -> Result<(), ChangeError> {
+        let loses_nothing = self.look(|state, _| self.status(state))? != Status::Sealed;
         while self.look(|state, _| self.status(state))? != Status::Sealed {
             // The parked region might need the one that leaves, to learn of later members.
             if let Some(region) =
@@ -75,7 +76,8 @@ impl Procedure<'_> {
             };
             self.decide(&Deciders::Majority, wish).await?;
         }
-        self.inherit(false).await
+        // Only a region that was removed before this request may have lost cancellations.
+        self.inherit(&Terms { has_chosen_timers: loses_nothing, ..Terms::default() }).await
     }
 
     /// Puts the region on standby, and waits until its last append is here.

@@ -1,14 +1,19 @@
-//! The holds on timers, as a shard's log has them, and the timers that are overdue.
+//! The holds on timers, as a shard's log has them, and the timers that wait or are overdue.
 
+use anabranch_base::env::blocking;
+use anabranch_core::Region;
 use anabranch_core::timer::holds::{Holds, STREAM};
 use anabranch_log::store::StoreError;
 use anabranch_views::read::revisions;
-use anabranch_views::timers::Place;
+use anabranch_views::timers::{self, Place, Timer};
+use tokio::time::{Instant, timeout_at};
 
 use super::Shard;
 
 /// Number of overdue timers at which counting stops.
 const OVERDUE_MAX: usize = 100_000;
+/// Number of timers that are looked at in one read.
+const PAGE: usize = 1_000;
 
 impl Shard {
     /// Returns the number of records, and the holds that follow from them. Waits for the disk if a record is new.
@@ -49,7 +54,7 @@ impl Shard {
         let mut next = Place::default();
         let mut count = 0;
         while count < OVERDUE_MAX {
-            let page = self.timers().by_due(next, 1_000).unwrap_or_default();
+            let page = self.timers().by_due(next, PAGE).unwrap_or_default();
             let due = page.partition_point(|place| place.due_ms <= now_ms);
             count += due;
             match page.last() {
@@ -58,5 +63,38 @@ impl Shard {
             }
         }
         count as u64
+    }
+
+    /// Returns true if a timer waits in a stream that `is_meant`, and `None` if this node cannot tell by the deadline.
+    pub async fn has_waiting_timer(
+        &self,
+        deadline: Instant,
+        is_meant: impl Fn(&Region, &str) -> bool,
+    ) -> Option<bool> {
+        let search = async {
+            self.timers().reached(self.state().region(Region::position)).await;
+            let mut next = Some(Place::default());
+            while let Some(first) = next {
+                let shard = self.clone();
+                let (page, last) = blocking(move || shard.timers_from(first)).await?;
+                let waits = |region: &Region, timer: &Timer| {
+                    revisions(region, &timer.records) == 1 && is_meant(region, timer.name().0)
+                };
+                if self.state().region(|region| page.iter().any(|timer| waits(region, timer))) {
+                    return Some(true);
+                }
+                next = last.map(Place::next);
+            }
+            Some(false)
+        };
+        timeout_at(deadline, search).await.ok().flatten()
+    }
+
+    /// Returns a page of timers and its last place, or `None` if one cannot be read. Waits for the disk.
+    fn timers_from(&self, first: Place) -> Option<(Vec<Timer>, Option<Place>)> {
+        let places = self.timers().by_due(first, PAGE).ok()?;
+        let positions = Vec::from_iter(places.iter().map(|place| place.position));
+        let (found, failed) = timers::read(self.state().store(), &positions);
+        failed.is_none().then(|| (found, places.last().copied()))
     }
 }

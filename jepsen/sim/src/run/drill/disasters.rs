@@ -86,6 +86,7 @@ impl Operator {
         let removal = ChangeRegionRequest {
             goal: Goal::Seal.into(),
             hold_timers,
+            fire_timers: !hold_timers,
             take_rights: false,
             ..self.terms()
         };

@@ -241,6 +241,7 @@ impl Operator {
             accept_loss: accept_loss.to_owned(),
             lose_payloads: true,
             take_rights: true,
+            fire_timers: true,
             ..Default::default()
         }
     }

@@ -128,8 +128,8 @@ pub fn overdue(timers: u64, are_held: bool) -> String {
         return format!("{timers} timers are overdue, and would stay held.");
     }
     format!(
-        "{timers} timers are overdue, and would fire at once, even if a lost event has cancelled them. If you may find \
-         the disks, add --hold-timers."
+        "{timers} timers are overdue. With --fire-timers they would fire at once, even if a lost event has cancelled \
+         them. If you may find the disks, choose --hold-timers."
     )
 }
 

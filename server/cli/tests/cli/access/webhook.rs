@@ -143,7 +143,10 @@ fn lose_eu(eu: &mut Node, us: &mut Node) {
     eu.process.kill();
     us.process.spawn(anabranch::<&str>([]));
     us.await_done("append probe Probed");
-    us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
+    us.done(&format!(
+        "regions remove eu --accept-loss test --fire-timers --config {}",
+        us.process.config()
+    ));
 }
 
 async fn parked(group: &Group) -> Vec<String> {

@@ -281,7 +281,8 @@ fn a_timer_does_not_fork_a_region_that_starts_from_older_disks() {
     assert_eq!(at(&eu, "read --stream account-1"), "");
     spawn(&mut asia);
     spawn(&mut us);
-    at(&us, "regions rebuild eu --within 120");
+    refused(&us, "regions rebuild eu --within 120", "timers of eu wait");
+    at(&us, "regions rebuild eu --within 120 --fire-timers");
 }
 
 #[test]
