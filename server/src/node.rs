@@ -38,7 +38,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-pub use after_restore::AfterRestore;
+pub use after_restore::{AfterRestore, TimerChoice};
 pub use certificates::Certificates;
 pub use error::StartError;
 pub use recover::{LogEnd, RecoverError, Survivor};

@@ -129,6 +129,8 @@ restore:
   losePayloads: false
   # Fires no timer until the lost events are imported (docs/develop/timers.md). Only for an installation.
   holdTimers: false
+  # Lets timers fire instead. If timers wait in the backup, the job fails without one of the two.
+  fireTimers: false
   # Places of the backup and of the keys of subjects. Empty: those in `config`.
   from: ""
   keys: ""

@@ -23,4 +23,5 @@ pub mod spread;
 pub mod steps;
 pub mod survivor;
 pub mod verify;
+mod waiting;
 pub mod webhook;

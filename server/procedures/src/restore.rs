@@ -8,7 +8,7 @@ use anabranch_backup::{Error, Manifest, Owner, Place, check_continues, command_i
 use anabranch_core::{Command, NodeId, Stamp};
 use anabranch_server::config::ValidConfig;
 use anabranch_server::node::{
-    AfterRestore, Copied, Environment, Filled, Restore, RestoreError, Scope,
+    AfterRestore, Copied, Environment, Filled, Restore, RestoreError, Scope, TimerChoice,
 };
 use anabranch_server::shard::snapshot::commands_in;
 use anabranch_server::utc::utc;
@@ -18,6 +18,7 @@ pub use self::keys::SavedKeys;
 pub use self::needed::Needed;
 use crate::region::{Region, RemoteLog};
 use crate::replay::access::{LostChange, Settings};
+use crate::waiting::WaitingTimers;
 
 /// Time by which the clock of a node may have been ahead of this machine's.
 const SKEW_MS: u64 = 60_000;
@@ -31,8 +32,8 @@ pub struct Order {
     pub until_ms: Option<u64>,
     /// True if the operator accepts the loss of resident payloads.
     pub lose_payloads: bool,
-    /// True if timers wait until the lost events are imported.
-    pub hold_timers: bool,
+    /// Choice for the timers of an installation. It is needed if one waits in the backup.
+    pub timers: Option<TimerChoice>,
     pub keys: Option<SavedKeys>,
     /// Region that the node is to join, for [`Scope::Node`].
     pub running: Option<Region>,
@@ -41,14 +42,19 @@ pub struct Order {
 impl Order {
     /// Describes what is restored. Two orders with the same text make the same data directory.
     pub fn describe(&self) -> String {
+        let held = if self.timers == Some(TimerChoice::Hold) { ", with timers held" } else { "" };
+        self.describe_log() + held
+    }
+
+    /// Describes the log that is restored.
+    fn describe_log(&self) -> String {
         let until = self.until_ms.map(|ms| format!(" until {}", utc(ms))).unwrap_or_default();
-        let held = if self.hold_timers { ", with timers held" } else { "" };
         let part = match self.scope {
             Scope::Node => "a node",
             Scope::Region => "the region",
             Scope::Installation => "the installation",
         };
-        format!("restore {part} from {}{until}{held}", self.address)
+        format!("restore {part} from {}{until}", self.address)
     }
 }
 
@@ -76,15 +82,28 @@ pub async fn run(
 ) -> Result<()> {
     let data_dir = config.data_dir().to_owned();
     let finished = Restore::finished(&config, &environment).await;
-    if finished.is_none_or(|finished| finished.from != order.describe()) {
-        restore_log(config, order, environment, tell).await?;
-    }
+    let after = match (finished.filter(|it| it.from == order.describe_log()), order.timers) {
+        (Some(finished), None) => finished,
+        (Some(finished), Some(choice)) => {
+            let chosen = finished.with_choice(choice);
+            chosen.replace(&config, &environment).await?;
+            chosen
+        }
+        (None, _) => restore_log(config, order, environment, tell).await?,
+    };
     if let Some(keys) = &order.keys {
         let count = keys.restore(&data_dir).await.context(
             "the log is restored, but not all keys; run `anabranch keys restore` before you start the node",
         )?;
         tell(Step::Keys(count));
     }
+    // Only the whole backup shows this, and it may have taken hours. So the log stays.
+    ensure!(
+        !after.lacks_choice,
+        "timers wait in the backup, and lost events may have cancelled some of them. Run the command again with \
+         --hold-timers if you may import those events or this is a rehearsal, or with --fire-timers to let the timers \
+         fire. The log is not copied again (docs/develop/timers.md#hold-timers)"
+    );
     Ok(())
 }
 
@@ -93,8 +112,8 @@ async fn restore_log(
     order: &Order,
     environment: Environment,
     tell: &dyn Fn(Step<'_>),
-) -> Result<()> {
-    let Order { scope, address, keys, hold_timers, .. } = order;
+) -> Result<AfterRestore> {
+    let Order { scope, address, keys, timers, .. } = order;
     let owner = Owner { cluster: config.cluster().to_owned(), region: config.region().clone() };
     let until_ms = order.until_ms.unwrap_or(u64::MAX);
     let place = environment.storage.backups(address)?;
@@ -103,10 +122,15 @@ async fn restore_log(
     let mut restore = Restore::begin(config, *scope, environment).await?;
     let needed = Needed::default();
     let mut access = Settings::default();
+    let mut waiting = WaitingTimers::default();
+    let needs_timers = *scope == Scope::Installation && timers.is_none();
     let note = |copied: Copied<'_>| {
         for command in commands(copied)? {
             needed.note_command(&command);
             access.take_command(&command);
+            if needs_timers {
+                waiting.note(&command);
+            }
         }
         Ok(())
     };
@@ -141,11 +165,15 @@ async fn restore_log(
             changes.extend(change.remedy());
         }
     }
-    restore
-        .finish(&AfterRestore { from: order.describe(), hold_timers: *hold_timers, changes })
-        .await?;
+    let after = AfterRestore {
+        from: order.describe_log(),
+        hold_timers: *timers == Some(TimerChoice::Hold),
+        lacks_choice: !waiting.is_empty(),
+        changes,
+    };
+    restore.finish(&after).await?;
     tell(Step::Restored { owner: &owner, newest, keyless: &needed.subjects(Needed::NAMED) });
-    Ok(())
+    Ok(after)
 }
 
 fn commands(copied: Copied<'_>) -> Result<Vec<Command>> {

@@ -1,7 +1,7 @@
 //! Continues a region from one surviving node (docs/adr/0036-lost-majority.md).
 
 use anabranch_server::config::ValidConfig;
-use anabranch_server::node::{Environment, LogEnd, Scope, Survivor};
+use anabranch_server::node::{Environment, LogEnd, Scope, Survivor, TimerChoice};
 use anabranch_server::shard::named_categories;
 use anyhow::{Context, Result, ensure};
 
@@ -14,15 +14,15 @@ pub struct Order {
     pub scope: Scope,
     /// True if the operator accepts the loss of resident payloads.
     pub lose_payloads: bool,
-    /// True if timers wait until the lost events are imported.
-    pub hold_timers: bool,
+    /// Choice for the timers of an installation. Without one, they are held if one waits.
+    pub timers: Option<TimerChoice>,
 }
 
 impl Order {
     /// Describes what is recovered.
     pub fn describe(&self) -> String {
         let part = if self.scope == Scope::Region { "region" } else { "installation" };
-        let held = if self.hold_timers { ", with timers held" } else { "" };
+        let held = if self.timers == Some(TimerChoice::Hold) { ", with timers held" } else { "" };
         format!("recover the {part} from this node's log{held}")
     }
 }
@@ -56,5 +56,5 @@ pub async fn run(
         );
     }
     complete::forget(&*disk)?;
-    Ok(survivor.recover(order.scope, order.hold_timers).await?)
+    Ok(survivor.recover(order.scope, order.timers).await?)
 }

@@ -10,11 +10,23 @@ use anabranch_core::timer::holds;
 use anabranch_log::disk::{Disk, OpenMode};
 use serde::{Deserialize, Serialize};
 
+use super::stopped::Stopped;
+use super::{Environment, StartError};
+use crate::config::ValidConfig;
 use crate::env::blocking;
 use crate::gateway::Gateway;
 
 pub(super) const FILE: &str = "after-restore";
 pub(super) const NEW_FILE: &str = "after-restore.new";
+
+/// An operator's choice for the timers whose cancellations may be lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimerChoice {
+    /// No timer fires until the lost events are imported.
+    Hold,
+    /// Each timer fires when it is due.
+    Fire,
+}
 
 /// Work for the first start. The node serves no users and fires no timers until it is done, and then removes the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,11 +36,33 @@ pub struct AfterRestore {
     pub from: String,
     /// True if timers are held until the region's lost events are back.
     pub hold_timers: bool,
+    /// True if timers may wait, and no operator has chosen for them. The node then holds them if one does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_choice: bool,
     /// Changes of access that are repeated.
     pub changes: Vec<Change>,
 }
 
 impl AfterRestore {
+    /// Returns the same work with a choice for the timers.
+    #[must_use]
+    pub fn with_choice(self, choice: TimerChoice) -> Self {
+        Self { hold_timers: choice == TimerChoice::Hold, lacks_choice: false, ..self }
+    }
+
+    /// Replaces the file of a node that has not started since its restore.
+    ///
+    /// # Errors
+    /// The folder cannot be opened or written.
+    pub async fn replace(
+        &self,
+        config: &ValidConfig,
+        environment: &Environment,
+    ) -> Result<(), StartError> {
+        let stopped = Stopped::open(config, environment).await?;
+        self.write(&*stopped.disk).map_err(StartError::AfterRestore)
+    }
+
     /// Reads the file of a data folder, if it has one.
     pub(super) fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
         match crate::identity::read(disk, Path::new(FILE)) {
@@ -55,13 +89,15 @@ impl AfterRestore {
         region: &RegionName,
         disk: Arc<dyn Disk>,
     ) -> impl Future<Output = ()> + use<> {
-        let hold = self.hold_timers.then(|| holds::hold(region.as_str()));
+        let hold = holds::hold(region.as_str());
         let changes = Vec::from_iter(self.changes.iter().map(Change::event));
-        if hold.is_some() || !changes.is_empty() {
+        let Self { hold_timers, lacks_choice, .. } = self;
+        if hold_timers || lacks_choice || !changes.is_empty() {
             gateway.begin_restore();
         }
         async move {
-            gateway.append_after_restore(hold, changes).await;
+            let is_held = hold_timers || (lacks_choice && gateway.may_have_timers().await);
+            gateway.append_after_restore(is_held.then_some(hold), changes).await;
             let remove =
                 move || disk.remove(Path::new(FILE)).and_then(|()| disk.sync_dir(Path::new("")));
             if let Err(error) = blocking(remove).await {

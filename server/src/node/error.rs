@@ -10,8 +10,8 @@ use crate::shard;
 /// Reason why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The file that a restore has left cannot be read.
-    #[error("failed to read the file after-restore in the data directory")]
+    /// The file that a restore has left cannot be read or written.
+    #[error("failed to use the file after-restore in the data directory")]
     AfterRestore(#[source] std::io::Error),
     /// Spans cannot be sent.
     #[error("failed to set up traces; check the variables OTEL_…")]

@@ -12,7 +12,9 @@ use anabranch_log::{Log, RecordId};
 
 use super::restore::take_over;
 use super::stopped::Stopped;
-use super::{AfterRestore, Environment, RestoreError, Scope, StartError, shard_config};
+use super::{
+    AfterRestore, Environment, RestoreError, Scope, StartError, TimerChoice, shard_config,
+};
 use crate::config::ValidConfig;
 use crate::env::Seeds;
 use crate::raft::restore::{cancel_debt, commit_through, committed_index, purge_through};
@@ -121,17 +123,26 @@ impl Survivor {
 
     /// Commits all entries, and makes the node the only voter. Can be run again if it is interrupted.
     ///
+    /// Without a choice for its `timers`, an installation holds them at its first start if one waits.
+    ///
     /// # Errors
     /// [`RecoverError::Log`].
     /// # Panics
     /// With [`Scope::Node`], which begins no new incarnation.
-    pub async fn recover(self, scope: Scope, hold_timers: bool) -> Result<(), RecoverError> {
+    pub async fn recover(
+        self,
+        scope: Scope,
+        timers: Option<TimerChoice>,
+    ) -> Result<(), RecoverError> {
         scope.check_peers(&self.config)?;
-        if hold_timers {
+        if scope == Scope::Installation {
             let disk = &*self.stopped.disk;
             let write = || {
-                AfterRestore { hold_timers, ..AfterRestore::read(disk)?.unwrap_or_default() }
-                    .write(disk)
+                let before = AfterRestore::read(disk)?.unwrap_or_default();
+                match timers {
+                    Some(choice) => before.with_choice(choice).write(disk),
+                    None => AfterRestore { lacks_choice: true, ..before }.write(disk),
+                }
             };
             write().map_err(RestoreError::from)?;
         }

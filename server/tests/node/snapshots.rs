@@ -255,7 +255,7 @@ async fn a_node_that_was_away_or_set_back_gets_a_snapshot_and_can_recover_the_re
     region.stop_all().await;
     let config = region.configs[2].clone().validate().unwrap();
     let survivor = Survivor::open(config, &region.environment(2)).await.unwrap();
-    survivor.recover(Scope::Installation, false).await.unwrap();
+    survivor.recover(Scope::Installation, None).await.unwrap();
     region.run(2).await;
     region.keep_one().await;
     region.check(2).await;

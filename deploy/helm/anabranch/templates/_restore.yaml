@@ -25,6 +25,7 @@
 {{- end }}
 {{- if and $restore.losePayloads (not $restore.survivor) }}{{ $args = append $args "--lose-payloads" }}{{ end }}
 {{- if $restore.holdTimers }}{{ $args = append $args "--hold-timers" }}{{ end }}
+{{- if $restore.fireTimers }}{{ $args = append $args "--fire-timers" }}{{ end }}
 {{- with $restore.keys }}{{ $args = append $args (print "--keys=" .) }}{{ end }}
 {{- with $restore.from }}{{ $args = concat $args (list "--" .) }}{{ end }}
 {{- $pod := include "anabranch.job" (dict "root" . "args" $args "resources" .Values.resources "node" $node) }}

@@ -16,7 +16,7 @@ use anabranch_procedures::restore::{self, SavedKeys};
 use anabranch_server::config::ValidConfig;
 use anabranch_server::env::{Ed25519, Storage};
 use anabranch_server::keys::{FILE, Master, Sizes};
-use anabranch_server::node::{Environment, Node, Scope, Survivor};
+use anabranch_server::node::{Environment, Node, Scope, Survivor, TimerChoice};
 use anabranch_server::regions::Goal;
 use anabranch_server::shard::Shard;
 use anabranch_workload::liar::Liar;
@@ -332,7 +332,7 @@ impl Seat {
             address: format!("{BACKUPS}/{region}"),
             until_ms: None,
             lose_payloads: true,
-            hold_timers: false,
+            timers: Some(TimerChoice::Fire),
             keys: keys.transpose()?,
             running: None,
         })
@@ -342,7 +342,7 @@ impl Seat {
     pub async fn recover(self: Arc<Self>, scope: Scope) -> anyhow::Result<()> {
         let (config, life) = self.begin().expect("the node is configured");
         let survivor = Survivor::open(config, &self.environment(life)).await?;
-        Ok(survivor.recover(scope, false).await?)
+        Ok(survivor.recover(scope, Some(TimerChoice::Fire)).await?)
     }
 
     /// Begins a life, and returns its configuration and its number. `None` if nothing may run here.

@@ -66,13 +66,18 @@ pub async fn run(args: Args) -> Result<Exit> {
         return Ok(Exit::Done);
     };
     args.complete.check(scope)?;
-    let order =
-        Order { scope, lose_payloads: args.lose_payloads, hold_timers: args.complete.hold_timers };
+    let order = Order { scope, lose_payloads: args.lose_payloads, timers: args.complete.timers() };
     let region = region_of(&args.config)?;
     let recover = async || {
         survivor::run(valid.clone(), order, &region, &environment, &print_end).await?;
         let Config { region, node, .. } = &config;
         println!("recovered region {region} with all these entries; node {node} is its only voter");
+        if scope == Scope::Installation && order.timers.is_none() {
+            eprintln!(
+                "note: if timers wait, the node holds them, because lost events may have cancelled some. \
+                 `anabranch timers release` lets them fire"
+            );
+        }
         Ok(())
     };
     if args.complete.complete {

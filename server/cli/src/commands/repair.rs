@@ -12,7 +12,7 @@ use anabranch_procedures::replay::Summary;
 use anabranch_procedures::steps::{Progress, Steps};
 use anabranch_procedures::verify::Report;
 use anabranch_server::config::Config;
-use anabranch_server::node::{Environment, Scope};
+use anabranch_server::node::{Environment, Scope, TimerChoice};
 use anyhow::Result;
 
 use super::print::clean;
@@ -37,13 +37,23 @@ pub struct Complete {
     /// Fire no timer until you have imported the lost events, or run `anabranch timers release`; only for an
     /// installation
     #[arg(long)]
-    pub hold_timers: bool,
+    hold_timers: bool,
+    /// Let timers fire, although lost events may have cancelled them; only for an installation. If timers wait,
+    /// `restore` needs this or --hold-timers, and `recover` holds them unless you pass this
+    #[arg(long, conflicts_with = "hold_timers")]
+    fire_timers: bool,
 }
 
 impl Complete {
+    /// Returns the operator's choice for the timers, if there is one.
+    pub fn timers(&self) -> Option<TimerChoice> {
+        let hold = self.hold_timers.then_some(TimerChoice::Hold);
+        hold.or(self.fire_timers.then_some(TimerChoice::Fire))
+    }
+
     pub fn check(&self, scope: Scope) -> Result<(), WrongUsage> {
-        if self.hold_timers && scope != Scope::Installation {
-            let problem = "--hold-timers needs `--as installation`; otherwise run `anabranch timers hold` in a region that runs";
+        if self.timers().is_some() && scope != Scope::Installation {
+            let problem = "--hold-timers and --fire-timers need `--as installation`; for a region, pass them to `anabranch regions rebuild`";
             return Err(WrongUsage(problem.to_owned()));
         }
         Ok(())

@@ -72,7 +72,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         address,
         until_ms,
         lose_payloads,
-        hold_timers: args.complete.hold_timers,
+        timers: args.complete.timers(),
         keys,
         running,
     };

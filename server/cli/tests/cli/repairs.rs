@@ -7,6 +7,7 @@ use anabranch_client::{
 };
 use tempfile::TempDir;
 
+use crate::backup::destroy;
 use crate::groups::client;
 use crate::lifecycle::{agree, at, refused, try_at};
 use crate::region::{Region, eventually, one_region, two_regions};
@@ -288,4 +289,61 @@ async fn a_region_that_leaves_needs_no_choice() {
     hold(&client("eu", &eu), 1, HOUR).await.unwrap();
     at(&us, "regions leave eu");
     assert_eq!(at(&us, "timers list").lines().count(), 1);
+}
+
+/// Returns a region that has lost its disk, and the command that restores its backup. There, the hold of seat 1 has ended, and
+/// those of the `waiting` seats have not.
+async fn lost_with_a_backup(waiting: &[u8]) -> (TempDir, Region, String) {
+    let (dir, mut eu) = one_region();
+    let place = dir.path().join("backup").display().to_string();
+    at(&eu, "homes declare seat eu --wait");
+    let before = client("eu", &eu);
+    hold(&before, 1, HOUR).await.unwrap();
+    sell(&before, 1).await.unwrap();
+    for seat in waiting {
+        hold(&before, *seat, Duration::from_secs(8)).await.unwrap();
+    }
+    at(&eu, &format!("backup create {place}"));
+    destroy(&mut eu);
+    (dir, eu, format!("restore {place} --as installation"))
+}
+
+#[tokio::test]
+async fn a_restore_needs_a_choice_only_while_a_timer_waits_in_the_backup() {
+    let (_dir, eu, restore) = lost_with_a_backup(&[]).await;
+    at(&eu, &restore);
+
+    let (dir, mut eu, restore) = lost_with_a_backup(&[2]).await;
+    assert_needs_a_choice(&eu, &restore);
+    assert_needs_a_choice(&eu, &restore);
+    // The choice copies nothing again.
+    std::fs::remove_dir_all(dir.path().join("backup")).unwrap();
+    at(&eu, &format!("{restore} --fire-timers"));
+    eu.start();
+    await_timers(&eu, 0);
+    assert_eq!(kinds(&eu, "seat-2").await, ["Held", "Expired"]);
+}
+
+#[tokio::test]
+async fn a_node_that_starts_without_the_choice_holds_its_timers() {
+    let (_dir, mut eu, restore) = lost_with_a_backup(&[2]).await;
+    assert_needs_a_choice(&eu, &restore);
+    eu.start();
+    eventually("they are held", || at(&eu, "status").contains("held (eu), and 1 are overdue"));
+}
+
+#[tokio::test]
+async fn a_recovered_installation_holds_its_timers_only_if_one_waits() {
+    let (_dir, mut eu) = one_region();
+    at(&eu, "homes declare seat eu --wait");
+    let recover = |eu: &mut Region| {
+        eu.kill();
+        at(eu, "recover --as installation");
+        eu.start();
+        eventually("it has finished", || !eu.data().join("after-restore").exists());
+        at(eu, "timers release")
+    };
+    assert_eq!(recover(&mut eu), "timers are not held\n");
+    hold(&client("eu", &eu), 1, HOUR).await.unwrap();
+    assert_eq!(recover(&mut eu), "timers are released; 0 were overdue\n");
 }

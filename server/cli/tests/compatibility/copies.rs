@@ -49,7 +49,7 @@ fn backups_of_each_release_restore_an_installation() {
             let mut site = unpack_file(&archive);
             let backup = format!("{region}.backup --keys {region}.keys -c {region}.toml");
             site.run(&format!("backup verify {backup}")).unwrap();
-            site.run(&format!("restore {backup} --as installation {loss}")).unwrap();
+            site.run(&format!("restore {backup} --as installation --fire-timers {loss}")).unwrap();
             site.start(region);
             site.ask_at(region);
             let mut wanted = events(&fs::read_to_string(site.path("exported")).unwrap());

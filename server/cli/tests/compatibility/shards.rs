@@ -71,7 +71,7 @@ fn a_backup_of_each_release_restores_all_shards() {
     for archive in archives(ARCHIVE) {
         let mut site = unpack_file(&archive);
         fs::remove_dir_all(site.path("eu")).unwrap();
-        site.run("restore eu.backup --as installation -c eu.toml").unwrap();
+        site.run("restore eu.backup --as installation --fire-timers -c eu.toml").unwrap();
         site.start("eu");
         for category in ["order", "stock"] {
             assert_eq!(site.done(&format!("read --category {category}")).lines().count(), STREAMS);

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, Request};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Call, Gateway};
 
 const TRY_EVERY: Duration = Duration::from_millis(200);
+/// Longest search for a waiting timer in one shard, while users wait.
+const SEARCH_WITHIN: Duration = Duration::from_secs(20);
 /// Most changes of access in one append.
 const CHANGES_AT_ONCE: usize = 100;
 
@@ -32,6 +34,20 @@ impl Gateway {
     pub async fn restored(&self) {
         // The sender lives as long as the gateway.
         let _ = self.inner.is_restoring.subscribe().wait_for(|is| !is).await;
+    }
+
+    /// Returns false if no timer waits in any shard. Waits until this node, the only voter, has applied its logs.
+    #[anabranch_base::boxed]
+    pub async fn may_have_timers(&self) -> bool {
+        for shard in self.shards().iter() {
+            let mut leadership = shard.raft().leadership();
+            let is_ready = leadership.wait_for(|leadership| leadership.ready).await.is_ok();
+            let deadline = Instant::now() + SEARCH_WITHIN;
+            if !is_ready || shard.has_waiting_timer(deadline, |_, _| true).await != Some(false) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Appends the events, and tries until the region accepts them. Writing them twice does no harm.

@@ -12,7 +12,7 @@ use anabranch_procedures::replay::access;
 use anabranch_procedures::steps::{Progress, Steps};
 use anabranch_procedures::verify::Report;
 use anabranch_procedures::{complete, recover, rejoin, restore, survivor};
-use anabranch_server::node::Scope;
+use anabranch_server::node::{Scope, TimerChoice};
 use anabranch_workload::Sites;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join;
@@ -205,7 +205,7 @@ impl Operator {
             place.backup_at(until_ms, self.nodes[0].1.shards).await?.manifest_at(until_ms).await
         };
         order.until_ms = (goes_back && can_go_back().await.is_ok()).then_some(until_ms);
-        order.hold_timers = true;
+        order.timers = Some(TimerChoice::Hold);
         let restore = async || {
             let (config, life) = seat.begin().context("the node is configured")?;
             restore::run(config, &order, seat.environment(life), &|step| {
@@ -258,7 +258,7 @@ impl Operator {
             self.act(other, [Stop, Empty { but: None }, Learn]).await;
         }
         let seat = &self.nodes[node].0;
-        let order = survivor::Order { scope, lose_payloads: true, hold_timers: false };
+        let order = survivor::Order { scope, lose_payloads: true, timers: Some(TimerChoice::Fire) };
         let recover = async || {
             let (config, life) = seat.begin().context("the node is configured")?;
             survivor::run(config, order, &self.regions[struck], &seat.environment(life), &|_, _| {})
