@@ -2,34 +2,37 @@
 //!
 //! Source: docs/adr/0056-one-replay.md.
 
-use std::fmt;
-use std::io;
-use std::path::Path;
+mod places;
+mod progress;
 
-use anabranch_backup::{Place, Source, Writer};
+use std::fmt;
+
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{ChangeRegionRequest, StatusResponse};
-use anabranch_log::archive::Claim;
-use anabranch_log::disk::{Disk, OpenMode};
 use anabranch_proto::convert::whole_status;
 use anabranch_server::config::{Backup, Config};
 use anabranch_server::env::Storage;
 use anabranch_server::node::Scope;
 use anyhow::{Context, Result, bail, ensure};
 
+use self::places::{Obstacle, Places};
+pub use self::places::{take_over, take_over_archive};
+use self::progress::Reached;
+pub(crate) use self::progress::forget;
 use crate::errors::WrongUsage;
-use crate::region::{Region, RemoteLog, all, find};
+use crate::region::{Region, all, find};
 use crate::steps::{ATTEMPT, Progress, Steps};
 use crate::verify::{self, Report};
 
-/// File in the data directory that names the first step of an unfinished plan. That step must not be done twice.
-const FILE: &str = "completing";
+const NOTE_PROGRESS: &str = "note the progress in the data directory";
 
 /// Steps from a lost region, or a lost installation, to a working one.
 pub struct Plan<'a> {
     config: &'a Config,
     region: &'a Region,
     storage: &'a dyn Storage,
+    /// Description of the restore or the recovery.
+    first: String,
     steps: Vec<Step>,
 }
 
@@ -40,9 +43,10 @@ enum Step {
     Voters(Vec<u64>),
     Admission(String),
     Inherit,
-    TakeOver(Backup),
     Rebuild(Vec<String>),
     Verify,
+    /// This comes last, because it may wait for minutes.
+    TakeOver(Backup),
 }
 
 impl fmt::Display for Step {
@@ -63,7 +67,11 @@ impl fmt::Display for Step {
                 )
             }
             Self::Inherit => f.write_str("take over the homes and rights of all other regions"),
-            Self::TakeOver(backup) => write!(f, "resume the scheduled backups to {}", backup.to),
+            Self::TakeOver(backup) => write!(
+                f,
+                "resume the scheduled backups to {}, once their last owner is silent; clients need not wait for this",
+                backup.to
+            ),
             Self::Rebuild(regions) => write!(
                 f,
                 "rebuild {}, once you have started their nodes with `learner = true` and empty data directories",
@@ -92,7 +100,7 @@ impl<'a> Plan<'a> {
             )));
         }
         others.retain(|other| !without.contains(other));
-        let mut steps = vec![Step::Prepare(first), Step::Start(config.node)];
+        let mut steps = vec![Step::Prepare(first.clone()), Step::Start(config.node)];
         let voters = Vec::from_iter(region.nodes.iter().map(|node| node.id));
         steps.extend((voters.len() > 1).then_some(Step::Voters(voters)));
         match scope {
@@ -105,12 +113,13 @@ impl<'a> Plan<'a> {
             Scope::Region => steps.push(Step::Admission(config.region.clone())),
             Scope::Installation => {
                 steps.push(Step::Inherit);
-                steps.extend(config.backup.clone().map(Step::TakeOver));
                 steps.extend((!others.is_empty()).then_some(Step::Rebuild(others)));
             }
         }
         steps.push(Step::Verify);
-        Ok(Self { config, region, storage, steps })
+        let backup = config.backup.clone().filter(|_| scope == Scope::Installation);
+        steps.extend(backup.map(Step::TakeOver));
+        Ok(Self { config, region, storage, first, steps })
     }
 
     pub fn show(&self, steps: &Steps<'_>) {
@@ -125,47 +134,99 @@ impl<'a> Plan<'a> {
     ) -> Result<Option<Report>> {
         self.show(steps);
         let disk = self.storage.disk(&self.config.data_dir);
+        let note = |text: &str| (steps.tell)(Progress::Note(text));
+        let reached = match progress::read(&*disk, &self.first) {
+            // A node that is down may have met the next disaster.
+            Reached::Verified
+                if !self.region.running_with_a_log().await.contains(&self.config.node) =>
+            {
+                Reached::Nothing
+            }
+            reached => reached,
+        };
+        if reached == Reached::Verified {
+            note("an earlier run has finished the repair, so only the last steps are repeated");
+        }
         let mut report = None;
         for (nth, step) in self.steps.iter().enumerate() {
+            if reached == Reached::Verified && !matches!(step, Step::Verify | Step::TakeOver(_)) {
+                continue;
+            }
             steps.begin(nth, step);
             match step {
-                Step::Prepare(what)
-                    if noted(&*disk).is_ok_and(|noted| noted == what.as_bytes()) =>
-                {
-                    (steps.tell)(Progress::Note(
-                        "an earlier run has done this; to do it again, leave --complete out",
-                    ));
+                Step::Prepare(_) if reached == Reached::Prepared => {
+                    note("an earlier run has done this; to do it again, leave --complete out");
                 }
                 Step::Prepare(what) => {
                     first().await?;
-                    note(&*disk, what).context("note the progress in the data directory")?;
+                    progress::note_prepared(&*disk, what).context(NOTE_PROGRESS)?;
                 }
                 Step::Start(_) => drop(steps.until(async || self.status().await).await?),
                 Step::Voters(voters) => steps.until(async || self.add_voters(voters).await).await?,
                 Step::Admission(_) => steps.until(async || self.check_admitted().await).await?,
                 Step::Inherit => steps.until(async || self.inherit().await).await?,
-                Step::TakeOver(backup) => {
-                    drop(
-                        steps
-                            .until(async || {
-                                take_over(self.region, self.storage, backup, &self.config.claim())
-                                    .await
-                            })
-                            .await?,
-                    );
-                }
                 Step::Rebuild(regions) => steps.until(async || self.rebuild(regions).await).await?,
                 Step::Verify => {
-                    report = steps.until(async || verify::through(self.region).await).await?
+                    report = steps.until(async || verify::through(self.region).await).await?;
+                    progress::note_verified(&*disk).context(NOTE_PROGRESS)?;
+                    self.tell_what_is_left(steps).await?;
+                    if report.as_ref().is_some_and(|report| !report.holds()) {
+                        break;
+                    }
                 }
+                Step::TakeOver(backup) => self.resume_backups(backup, steps).await?,
             }
         }
+        Ok(report)
+    }
+
+    async fn tell_what_is_left(&self, steps: &Steps<'_>) -> Result<()> {
         let status = steps.until(async || self.status().await).await?;
         for removed in all(&status).filter(|other| other.part == "sealed") {
             (steps.tell)(Progress::Note(&format!("{} stays removed", removed.region)));
         }
-        forget(&*disk)?;
-        Ok(report)
+        if !status.timer_holds.is_empty() {
+            (steps.tell)(Progress::Note(
+                "timers are held until you import the lost events, or run `anabranch timers release`",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Takes the places over if two witnesses agree: their last owner had these nodes, and it is silent.
+    async fn resume_backups(&self, backup: &Backup, steps: &Steps<'_>) -> Result<()> {
+        let claim = self.config.claim();
+        let open = async || Places::of(self.region, self.storage, backup, &claim).await;
+        let mut places = steps.until(open).await?;
+        let take = async || {
+            let obstacle = match places.check_nodes().await? {
+                None => places.check_silence().await?,
+                obstacle => obstacle,
+            };
+            match obstacle {
+                None => places.take().await.map(|_| None),
+                Some(passing @ Obstacle::Recent { .. }) => Err(passing.into()),
+                lasting => Ok(lasting),
+            }
+        };
+        if let Some(obstacle) = steps.until(take).await? {
+            bail!(
+                "the installation works and is verified, but it makes no backups: {obstacle}. For a rehearsal, set \
+                 backup.to and backup.keys-to to places of its own. Only if that owner is gone for good, run \
+                 `anabranch backup take-over` in each region"
+            );
+        }
+        // Only their own nodes know the places of the other regions, and may write there.
+        if steps.until(async || places.had_other_owner().await).await? {
+            let status = steps.until(async || self.status().await).await?;
+            for other in status.regions.iter().filter(|other| other.region != status.region) {
+                (steps.tell)(Progress::Note(&format!(
+                    "the backups of {} resume once you have run `anabranch backup take-over` there",
+                    other.region
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn status(&self) -> Result<StatusResponse> {
@@ -244,54 +305,5 @@ impl<'a> Plan<'a> {
             ..Default::default()
         };
         self.region.change_region(&change, ATTEMPT).await.map(drop)
-    }
-}
-
-/// Lets a running region write to the destinations of its scheduled backups. Returns these places.
-pub async fn take_over(
-    region: &Region,
-    storage: &dyn Storage,
-    backup: &Backup,
-    claim: &Claim,
-) -> Result<Vec<String>> {
-    let log = RemoteLog::open(region, 0, None).await?;
-    let name = log.owner().region.as_str();
-    let mut places = Vec::new();
-    for address in backup.keys_to.iter().chain([&backup.to]) {
-        let place = storage.backups(address)?.create_child(name)?;
-        place.set_claim(log.life(), claim).await?;
-        place.set_writer(Writer::Chosen(log.life())).await?;
-        places.push(format!("{address}/{name}"));
-    }
-    Ok(places)
-}
-
-/// Lets a running region write to its archive, after all its nodes have got other addresses. Returns that place.
-pub async fn take_over_archive(region: &Region, address: &str, claim: &Claim) -> Result<String> {
-    let name = region.leader(0).await?.1.region;
-    Place::open(address)?.child(&name).replace_claims(claim).await?;
-    Ok(format!("{address}/{name}"))
-}
-
-fn noted(disk: &dyn Disk) -> io::Result<Vec<u8>> {
-    let file = disk.open(Path::new(FILE), OpenMode::Read)?;
-    let mut text = vec![0; file.len()?.min(1 << 16) as usize];
-    file.read_exact_at(0, &mut text)?;
-    Ok(text)
-}
-
-fn note(disk: &dyn Disk, what: &str) -> io::Result<()> {
-    let file = disk.open(Path::new(FILE), OpenMode::ReadWrite)?;
-    file.set_len(0)?;
-    file.write_all_at(0, &[what.as_bytes()])?;
-    file.sync()?;
-    disk.sync_dir(Path::new(""))
-}
-
-/// Ends the unfinished plan of a data directory, if it has one.
-pub(crate) fn forget(disk: &dyn Disk) -> io::Result<()> {
-    match disk.remove(Path::new(FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| disk.sync_dir(Path::new(""))),
     }
 }

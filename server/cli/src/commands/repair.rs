@@ -25,7 +25,7 @@ const NAMED: usize = 20;
 #[derive(Debug, clap::Args)]
 pub struct Complete {
     /// Show the plan, and go on until all regions work and are verified: add the other nodes, rebuild the other
-    /// regions and resume the backups. Not for a trial. If the command is interrupted, run it again
+    /// regions and resume the backups. It takes no place from an owner that is alive. If the command is interrupted, run it again
     #[arg(long)]
     pub complete: bool,
     /// With --complete: do not wait for this region, which stays removed; can be repeated

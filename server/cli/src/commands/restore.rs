@@ -125,7 +125,7 @@ pub(super) fn next_step(scope: Scope, Config { node, region, backup, .. }: &Conf
             let mut steps =
                 format!("start node {node}; it removes all other regions, and accepts appends");
             if backup.is_some() {
-                steps += "\nunless this is a trial, then run `anabranch backup take-over` in each region, to resume its backups";
+                steps += "\nunless this is a rehearsal, then run `anabranch backup take-over` in each region, to resume its backups";
             }
             steps
         }

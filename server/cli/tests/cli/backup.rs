@@ -4,6 +4,7 @@ mod clock;
 mod copies;
 mod keys;
 mod purged;
+mod rehearsal;
 mod scheduled;
 mod set_back;
 

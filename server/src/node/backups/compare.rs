@@ -6,8 +6,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_backup::{Error, Generation, Manifest, Place, Writer, check_continues};
+use anabranch_backup::{Error, Generation, Manifest, Place, Source, Writer, check_continues};
 use anabranch_core::{Dot, Incarnation, Origin};
+use anabranch_log::archive::Claim;
 use anyhow::{Context, Result};
 use tokio::time::{Instant, sleep};
 
@@ -33,6 +34,8 @@ struct Newest {
     /// Place of the region's generations, and all of them.
     region: Place,
     all: Vec<Generation>,
+    /// Incarnation of the first shard that has written it.
+    life: Incarnation,
     place: Place,
     manifest: Manifest,
 }
@@ -90,8 +93,14 @@ impl Comparison<'_> {
                 Some(life) if life == own.incarnation && was_continued => {
                     self.shard.state().backup().has_second_writer = true;
                 }
+                Some(life) if life == own.incarnation => {
+                    return self.stop_writing(&newest, own, life).await;
+                }
+                // The schedule reports that the place is another installation's.
+                Some(_) if was_continued => {}
                 Some(life)
-                    if life == own.incarnation || !self.may_replace(&newest, &own).await? =>
+                    if !self.may_replace(&newest, &own).await?
+                        && !self.is_beside_a_copy(&newest, &log).await? =>
                 {
                     return self.stop_writing(&newest, own, life).await;
                 }
@@ -109,10 +118,11 @@ impl Comparison<'_> {
         let Some(generation) = all.iter().rfind(|it| it.whole.is_some()).or(all.last()) else {
             return Ok(None);
         };
+        let life = generation.life;
         let place = region.child(&generation.name()).of_shard(self.shard.id().0);
         match place.manifest().await {
             Err(Error::Missing { .. }) if generation.whole.is_none() => Ok(None),
-            manifest => Ok(Some(Newest { manifest: manifest?, region, all, place })),
+            manifest => Ok(Some(Newest { manifest: manifest?, region, all, life, place })),
         }
     }
 
@@ -126,6 +136,34 @@ impl Comparison<'_> {
         let is_successor = own.incarnation.is_of_guest() || own.incarnation.is_of_restorer();
         Ok((is_successor && !is_replaced)
             || newest.region.writer().await? == Some(Writer::Chosen(first)))
+    }
+
+    /// Returns true if the newest backup is that of a restored installation at other addresses, and this log continues its
+    /// own last one. At the same addresses, these would be old disks that were started after a real restore.
+    async fn is_beside_a_copy(&self, newest: &Newest, log: &impl Source) -> Result<bool> {
+        let first = origin_of(&self.sources.shards[0])?.incarnation;
+        let claim = self.shard.raft().identity().claim();
+        let is_elsewhere = match newest.region.check_claim(newest.life, claim).await {
+            Err(Error::Claimed(_)) => true,
+            checked => checked.map(|_| false)?,
+        };
+        // A log that began on empty disks has never had a claim.
+        let has_written = newest.region.version(&Claim::file(first)).await?.is_some();
+        let is_restored = newest.region.writer().await? != Some(self.sources.installation());
+        if !(is_elsewhere && has_written && is_restored) {
+            return Ok(false);
+        }
+        // The copy may have pruned them all.
+        let Some(last) = newest.all.iter().rfind(|it| it.life == first && it.whole.is_some())
+        else {
+            return Ok(true);
+        };
+        let place = newest.region.child(&last.name()).of_shard(self.shard.id().0);
+        match check_continues(log, &place.manifest().await?).await {
+            Ok(()) | Err(Error::Outdated) => Ok(true),
+            Err(Error::Diverged { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Refuses appends, and then looks for the last event of the backup's `life`. That may take long.

@@ -9,7 +9,7 @@ use crate::region::regions_down;
 
 const NAMED: &str = r#"append user-1 Named --subject p-1 --data "Hopper""#;
 
-fn configure(node: &Region, backups: &Path, keys: &Path) {
+pub fn configure(node: &Region, backups: &Path, keys: &Path) {
     [backups, keys].into_iter().try_for_each(fs::create_dir_all).unwrap();
     node.configure(&format!("master-key-command = [\"echo\", \"{}\"]", "ab".repeat(32)));
     node.configure(&format!(
@@ -18,7 +18,7 @@ fn configure(node: &Region, backups: &Path, keys: &Path) {
 }
 
 /// Returns a stopped region with one subject in its backup, and the place of that.
-async fn production() -> (TempDir, Region, String) {
+pub async fn production() -> (TempDir, Region, String) {
     let (dir, [mut eu]) = regions_down(["eu"]);
     let place = place_in(dir.path());
     configure(&eu, place.as_ref(), &dir.path().join("keys"));
@@ -37,11 +37,11 @@ pub fn copy_of(original: &Region) -> (TempDir, Region) {
     (dir, copy)
 }
 
-fn says(node: &Region, words: &str) {
+pub fn says(node: &Region, words: &str) {
     eventually(words, || at(node, "status").contains(words));
 }
 
-async fn assert_the_backup_restores(eu: &mut Region, place: &str) {
+pub async fn assert_the_backup_restores(eu: &mut Region, place: &str) {
     backed_up(place).await;
     destroy(eu);
     at(eu, "restore --as installation");
