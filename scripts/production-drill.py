@@ -270,6 +270,23 @@ def a_region(machines: Machines) -> Promise:
     return lambda ack: ack.region != "eu" or ack.regions == 2 or not until <= ack.time <= down
 
 
+def a_region_that_returns(_: Machines) -> Promise:
+    """Removes a region, and brings it back from its disks with the commands that the plan prints."""
+    page = (REPOSITORY / "docs/recover/disaster-recovery.md").read_text().partition("## If you cannot wait")[2]
+    remove, rebuild = re.findall(r"```sh\n(.*?)```", page, re.S)[:2]
+    assert "serves clients" in sh("! site/install --empty eu-1 eu-2 eu-3 2>&1", "delete\n")
+    sh("site/install --stopped eu-1 eu-2 eu-3")
+    sh(remove)
+    rebuild = rebuild.replace("eu-1.example.com:7101", f"{HOSTS['eu-1']}:{PORTS['api']}")
+    with subprocess.Popen(["sh", "-c", f"ANABRANCH_PASSWORD={PASSWORD} {rebuild}"], stdout=subprocess.PIPE, text=True) as plan:
+        assert plan.stdout
+        for before, line in itertools.pairwise(plan.stdout):
+            if before.startswith("step ") and line.lstrip().startswith("site/"):
+                sh(line, "delete\n")
+    assert plan.returncode == 0
+    return lambda ack: ack.region != "eu" or ack.regions == 2
+
+
 def everything(machines: Machines) -> Promise:
     machines.destroy(*HOSTS)
     until = backed_up_until()
@@ -277,8 +294,7 @@ def everything(machines: Machines) -> Promise:
     os.mkdir("new-archive")
     edit_plan("shop-archive", "new-archive")
     down = restore(machines, "installation")
-    edit_plan("[regions]", "[regions]\nus.learner = true\nasia.learner = true")
-    sh(f"site/install {' '.join(NODES['us'] + NODES['asia'])}")
+    sh(f"site/install --empty {' '.join(NODES['us'] + NODES['asia'])}", "delete\n")
     for region in ("us", "asia"):
         at("eu-1", f"regions rebuild {region} --take-rights --within 600")
     return lambda ack: (ack.region == "eu" and ack.time < until) or ack.time > down
@@ -294,7 +310,7 @@ def drill(machines: Machines, load: Load) -> None:
     print("| lost | all nodes serve after | appends in `eu` paused | acknowledged so far | lost | doubled |")
     held = stored("eu-3")
     gone: set[str] = set()
-    for disaster in (the_ca, a_node_that_cannot_start, a_disk, a_quorum, a_region, everything):
+    for disaster in (the_ca, a_node_that_cannot_start, a_disk, a_quorum, a_region, a_region_that_returns, everything):
         await_backup()
         load.await_appends()
         began = time.time()

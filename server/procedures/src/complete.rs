@@ -20,8 +20,9 @@ pub use self::places::{take_over, take_over_archive};
 use self::progress::Reached;
 pub(crate) use self::progress::forget;
 use crate::errors::WrongUsage;
+use crate::move_back;
 use crate::region::{Region, all, find};
-use crate::steps::{ATTEMPT, Progress, Steps};
+use crate::steps::{ATTEMPT, Nodes, Planned, Progress, Steps, Task};
 use crate::verify::{self, Report};
 
 const NOTE_PROGRESS: &str = "note the progress in the data directory";
@@ -123,7 +124,29 @@ impl<'a> Plan<'a> {
     }
 
     pub fn show(&self, steps: &Steps<'_>) {
-        steps.show(&self.steps);
+        steps.show(&Vec::from_iter(self.steps.iter().map(|step| self.planned(step))));
+    }
+
+    fn planned(&self, step: &Step) -> Planned {
+        let Config { region, node, regions, .. } = self.config;
+        let own = |ids| Nodes { region: region.clone(), ids: Some(ids) };
+        let tasks = match step {
+            Step::Start(node) => vec![Task::Start(own(vec![*node]))],
+            Step::Voters(voters) => {
+                let others = voters.iter().copied().filter(|voter| voter != node);
+                vec![Task::StartEmpty(own(others.collect()))]
+            }
+            Step::Admission(_) => {
+                let other = regions.iter().find(|other| other.name != *region);
+                let command = format!("regions rebuild {region} --within 600");
+                Vec::from_iter(other.map(|other| Task::Run { region: other.name.clone(), command }))
+            }
+            Step::Rebuild(others) => {
+                others.iter().map(|other| Task::StartEmpty(Nodes::all(other))).collect()
+            }
+            Step::Prepare(_) | Step::Inherit | Step::Verify | Step::TakeOver(_) => Vec::new(),
+        };
+        Planned::new(step.to_string(), tasks)
     }
 
     /// Shows the plan, and carries it out. `first` is called unless an earlier run has finished it.
@@ -152,7 +175,7 @@ impl<'a> Plan<'a> {
             if reached == Reached::Verified && !matches!(step, Step::Verify | Step::TakeOver(_)) {
                 continue;
             }
-            steps.begin(nth, step);
+            steps.begin(nth, &self.planned(step));
             match step {
                 Step::Prepare(_) if reached == Reached::Prepared => {
                     note("an earlier run has done this; to do it again, leave --complete out");
@@ -184,6 +207,12 @@ impl<'a> Plan<'a> {
         let status = steps.until(async || self.status().await).await?;
         for removed in all(&status).filter(|other| other.part == "sealed") {
             (steps.tell)(Progress::Note(&format!("{} stays removed", removed.region)));
+        }
+        for step in &self.steps {
+            let Step::Rebuild(rebuilt) = step else { continue };
+            for offer in rebuilt.iter().filter_map(|region| move_back::offer(&status, region)) {
+                (steps.tell)(Progress::Left(&offer));
+            }
         }
         if !status.timer_holds.is_empty() {
             (steps.tell)(Progress::Note(
@@ -220,10 +249,9 @@ impl<'a> Plan<'a> {
         if steps.until(async || places.had_other_owner().await).await? {
             let status = steps.until(async || self.status().await).await?;
             for other in status.regions.iter().filter(|other| other.region != status.region) {
-                (steps.tell)(Progress::Note(&format!(
-                    "the backups of {} resume once you have run `anabranch backup take-over` there",
-                    other.region
-                )));
+                let purpose = format!("to resume the backups of {}", other.region);
+                let left = Planned::command(&purpose, &other.region, "backup take-over".to_owned());
+                (steps.tell)(Progress::Left(&left));
             }
         }
         Ok(())

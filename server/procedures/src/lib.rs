@@ -11,6 +11,7 @@ pub mod history;
 pub mod holds;
 pub mod import;
 pub mod input;
+pub mod move_back;
 pub mod partitions;
 pub mod recover;
 pub mod recovered;

@@ -9,9 +9,10 @@ use anabranch_proto::convert::whole_status;
 use anyhow::{Context, Result, ensure};
 
 use crate::holds;
+use crate::move_back;
 use crate::recover::{self, Recovered};
 use crate::region::{Region, find};
-use crate::steps::{ATTEMPT, Steps};
+use crate::steps::{ATTEMPT, Nodes, Planned, Progress, Steps, Task};
 use crate::verify::{self, Report};
 
 /// Removal, recovery and rebuild of one region.
@@ -27,17 +28,26 @@ pub struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    fn steps(&self) -> [String; 4] {
+    fn steps(&self) -> [Planned; 4] {
         let region = &self.change.region;
         [
-            format!("hold all timers and remove {region}, once you have stopped its nodes"),
-            format!(
-                "recover its events and release the timers, once you have started {region} from its disks"
+            Planned::new(
+                format!("hold all timers and remove {region}, once you have stopped its nodes"),
+                [Task::Stop(Nodes::all(region))],
             ),
-            format!(
-                "rebuild {region}, once you have started it with `learner = true` and empty data directories"
+            Planned::new(
+                format!(
+                    "recover its events and release the timers, once you have started {region} from its disks"
+                ),
+                [Task::Start(Nodes::all(region))],
             ),
-            "verify that all nodes and regions hold the same events".to_owned(),
+            Planned::new(
+                format!(
+                    "rebuild {region}, once you have started it with `learner = true` and empty data directories"
+                ),
+                [Task::StartEmpty(Nodes::all(region))],
+            ),
+            Planned::new("verify that all nodes and regions hold the same events", []),
         ]
     }
 
@@ -64,7 +74,12 @@ impl Plan<'_> {
         steps.begin(2, &rebuild);
         steps.until(async || self.change(Goal::Renew, false).await).await?;
         steps.begin(3, &verify);
-        steps.until(async || verify::through(self.kept).await).await
+        let report = steps.until(async || verify::through(self.kept).await).await?;
+        let status = whole_status(steps.until(async || self.kept.statuses().await).await?);
+        if let Some(offer) = move_back::offer(&status, &self.change.region) {
+            (steps.tell)(Progress::Left(&offer));
+        }
+        Ok(report)
     }
 
     /// Removes the region. Returns false if a new incarnation has taken its place.

@@ -31,8 +31,8 @@ pub use dispatch::{
 
 pub(crate) use record::SETTLED;
 pub use record::{
-    Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, STARTED, is_name, name_in,
-    stream_of,
+    Change, HANDED_OVER, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, STARTED, is_name,
+    name_in, stream_of,
 };
 pub use retrace::Retrace;
 pub use retries::{DELAY_MAX, Retries};

@@ -28,7 +28,8 @@ const RECEIPT_BYTES: usize = 64;
 pub const STARTED: &str = "GroupStarted";
 const DELETED: &str = "GroupDeleted";
 pub(crate) const SETTLED: &str = "GroupSettled";
-const HANDED_OVER: &str = "GroupHandedOver";
+/// Type of the record that gives a group another home.
+pub const HANDED_OVER: &str = "GroupHandedOver";
 const REPLAYED: &str = "GroupReplayed";
 const DROPPED: &str = "GroupDropped";
 const UPDATED: &str = "GroupUpdated";

@@ -3,6 +3,7 @@
 mod helm;
 mod plan;
 mod secrets;
+pub(super) mod site;
 mod systemd;
 
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
 //! `anabranch regions`.
 
+mod move_back;
 mod recover;
 pub(super) mod say;
 
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{ChangeRegionRequest, RegionStatus};
+use anabranch_procedures::move_back::offer;
 use anabranch_procedures::rejoin;
 use anabranch_proto::convert::whole_status;
 use anyhow::{Context, Result, ensure};
@@ -87,6 +89,7 @@ pub enum Command {
         #[command(flatten)]
         connect: Connect,
     },
+    MoveBack(move_back::Args),
     #[command(name = "recover-events")]
     Recover(recover::Args),
     /// Put a region on standby: it refuses appends, but still receives all events, serves reads and votes
@@ -211,6 +214,7 @@ pub async fn run(command: Command) -> Result<Exit> {
     };
     let (change, message) = match command {
         Command::List(reach) => return list(&reach).await,
+        Command::MoveBack(args) => return move_back::run(args).await,
         Command::Recover(args) => return recover::run(args).await,
         Command::Join { gossip, change, checks: Checks { strict_checks } } => {
             (change, ChangeRegionRequest { gossip, strict_checks, ..to(Goal::Join) })
@@ -330,6 +334,9 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
         println!("{json}");
     } else {
         println!("{}", say::said(&after, region, goal, changed.was_so, may_lose));
+        if let Some(offer) = offer(&after, region).filter(|_| goal == Goal::Renew) {
+            repair::print_left(&offer);
+        }
     }
     Ok(Exit::Done)
 }

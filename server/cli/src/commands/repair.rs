@@ -9,12 +9,13 @@ use anabranch_procedures::complete::Plan;
 use anabranch_procedures::holds;
 use anabranch_procedures::region::Region;
 use anabranch_procedures::replay::Summary;
-use anabranch_procedures::steps::{Progress, Steps};
+use anabranch_procedures::steps::{Planned, Progress, Steps};
 use anabranch_procedures::verify::Report;
 use anabranch_server::config::Config;
 use anabranch_server::node::{Environment, Scope, TimerChoice};
 use anyhow::Result;
 
+use super::init::site::Site;
 use super::print::clean;
 use super::{Exit, WrongUsage};
 
@@ -87,12 +88,28 @@ fn print_progress(progress: Progress<'_>) {
     match progress {
         Progress::Plan(steps) => {
             println!("plan:");
-            (1..).zip(steps).for_each(|(nth, step)| println!("  {nth}. {}", clean(step)));
+            for (nth, step) in (1..).zip(steps) {
+                println!("  {nth}. {}", with_commands(step));
+            }
         }
-        Progress::Begun(nth, step) => println!("step {nth}: {}", clean(step)),
+        Progress::Begun(nth, step) => println!("step {nth}: {}", with_commands(step)),
+        Progress::Left(step) => print_left(step),
         Progress::Waiting(reason) => eprintln!("still trying: {}", clean(reason)),
         Progress::Note(text) => eprintln!("note: {}", clean(text)),
     }
+}
+
+/// Prints a step that is left to the operator.
+pub fn print_left(step: &Planned) {
+    eprintln!("next: {}", with_commands(step));
+}
+
+/// Describes a step. In a site of `init`, a line follows for each of the operator's commands.
+fn with_commands(step: &Planned) -> String {
+    let site = Site::of_environment();
+    let commands = step.tasks.iter().filter_map(|task| site.as_ref()?.command(task));
+    let lines = [step.text.clone()].into_iter().chain(commands);
+    Vec::from_iter(lines.map(|line| clean(&line).to_string())).join("\n       ")
 }
 
 /// Prints the result of a plan's last step.

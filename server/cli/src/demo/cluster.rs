@@ -259,6 +259,20 @@ impl Cluster {
         Ok(())
     }
 
+    /// Kills a region, deletes its data, and starts it as a learner.
+    ///
+    /// # Errors
+    /// If the data cannot be deleted, or a node does not start.
+    pub async fn start_region_empty(&mut self, region: usize) -> anyhow::Result<()> {
+        self.kill_region(region).await;
+        for Seat { config, .. } in &mut self.sites[region].seats {
+            let data = &config.data_dir;
+            std::fs::remove_dir_all(data).with_context(|| format!("delete {}", data.display()))?;
+            config.guest = true;
+        }
+        self.start_region(region).await
+    }
+
     /// Kills the running nodes of a region, all at once.
     pub async fn kill_region(&mut self, region: usize) {
         let nodes = self.sites[region].seats.iter_mut().filter_map(|seat| seat.node.take());

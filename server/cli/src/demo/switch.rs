@@ -6,6 +6,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use anabranch_client::wire::RegionStatus;
+use anabranch_procedures::region;
 use anabranch_server::config::Span;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
@@ -21,7 +23,7 @@ use super::cluster::Cluster;
 const LINE_BYTES_MAX: u64 = 16_384;
 /// Longest wait for an order, once its caller has connected.
 const ORDER_WITHIN: Duration = Duration::from_secs(5);
-/// Longest wait for an answer. A seal may take 30 s.
+/// Longest wait for an answer. A rebuild may take 60 s.
 const ANSWER_WITHIN: Duration = Duration::from_secs(90);
 /// Longest wait for the leaders.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
@@ -54,6 +56,13 @@ pub enum Order {
     #[command(name = "remove")]
     Seal {
         /// Region to remove
+        region: String,
+    },
+    /// Bring a removed region back: delete its data, start it as a learner, and admit it
+    ///
+    /// This runs `anabranch regions rebuild --take-rights --fire-timers` in the first other running region.
+    Rebuild {
+        /// Region to rebuild
         region: String,
     },
     /// Fire timers early, in the order of their due times; the clock does not move
@@ -103,7 +112,23 @@ impl Order {
                 cluster.start_region(find(region)?).await?;
                 Ok(format!("{region} is started"))
             }
-            Self::Seal { region } => seal(cluster, find(region)?, &names).await,
+            Self::Seal { region } => {
+                let successor = successor_of(cluster, find(region)?, &names)?;
+                operate(cluster, successor, &["remove", region]).await
+            }
+            Self::Rebuild { region } => {
+                let successor = successor_of(cluster, find(region)?, &names)?;
+                let status = cluster.endpoints()[successor].client()?.status().await?;
+                let is_out = |known: &RegionStatus| matches!(&*known.part, "sealed" | "guest");
+                ensure!(
+                    region::find(&status, region).is_some_and(is_out),
+                    "{region} is not removed, so its data stays; first run `anabranch dev remove {region}`"
+                );
+                cluster.heal(find(region)?);
+                cluster.start_region_empty(find(region)?).await?;
+                operate(cluster, successor, &["rebuild", region, "--take-rights", "--within", "60"])
+                    .await
+            }
             Self::FireTimers { within, stream } => {
                 let fired = fire_timers(cluster, within.0, stream).await?;
                 Ok(format!("timers that have fired: {fired}"))
@@ -146,17 +171,21 @@ async fn fire_timers(
     Ok(fired)
 }
 
-/// Runs an operator's command in the successor, and returns its output.
-async fn seal(cluster: &Cluster, lost: usize, names: &[String]) -> anyhow::Result<String> {
-    let region = &names[lost];
+/// Returns the first other region that runs.
+fn successor_of(cluster: &Cluster, lost: usize, names: &[String]) -> anyhow::Result<usize> {
     let successor = (0..names.len()).find(|&other| other != lost && cluster.runs(other));
-    let successor =
-        successor.with_context(|| format!("no other region runs to remove {region}"))?;
+    successor.with_context(|| format!("no other region runs beside {}", names[lost]))
+}
+
+/// Runs a subcommand of `regions` in a region, and returns its output.
+async fn operate(cluster: &Cluster, at: usize, args: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new(std::env::current_exe()?);
     command
-        .args(["regions", "remove", region, "--fire-timers", "--config"])
-        .arg(cluster.config_file(successor));
-    let done = command.kill_on_drop(true).output().await.context("run `regions remove`")?;
+        .arg("regions")
+        .args(args)
+        .args(["--fire-timers", "--config"])
+        .arg(cluster.config_file(at));
+    let done = command.kill_on_drop(true).output().await.context("run `anabranch regions`")?;
     let problem = String::from_utf8_lossy(&done.stderr);
     ensure!(done.status.success(), "{}", problem.trim().trim_start_matches("error: "));
     Ok(String::from_utf8_lossy(&done.stdout).trim().to_owned())

@@ -197,3 +197,22 @@ fn check_names_what_will_hurt_later() {
     fs::write(dir.join("site/keys/eu/disk.key"), "garbage\n").unwrap();
     assert!(ends(dir, "init plan.toml", 1).contains("site/keys/eu/disk.key"));
 }
+
+#[test]
+fn a_plan_prints_the_commands_of_its_own_site() {
+    let dir = tempdir().unwrap();
+    fs::write(dir.path().join("plan.toml"), format!("cluster = 'shop'{REGIONS}")).unwrap();
+    ends(dir.path(), "init plan.toml --out rehearsal", 0);
+    let commands = |part: &str| {
+        let restore =
+            format!("rehearsal/eu-1/run restore /backup --as {part} --complete --dry-run");
+        let output = crate::tool("sh").args(["-c", &restore]).current_dir(&dir).output().unwrap();
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        let plan = text(&output.stdout);
+        Vec::from_iter(plan.lines().filter_map(|line| line.trim().strip_prefix("rehearsal/")))
+            .join("; ")
+    };
+    let start = "install eu-1; install --empty eu-3";
+    assert_eq!(commands("region"), format!("{start}; us-1/run regions rebuild eu --within 600"));
+    assert_eq!(commands("installation"), format!("{start}; install --empty us-1"));
+}

@@ -114,7 +114,8 @@ fn a_region_of_dev_can_be_killed_started_and_sealed() {
     assert_eq!(dev.direct_links(), 6);
     refused(&["dev", "kill", "mars", "--port", "22200"], "the regions are eu, us, asia");
     refused(&["dev", "remove", "asia", "--port", "22200"], "asia");
-    assert_eq!(run_page("docs/start/local-regions.md", &dev.exports), 12);
+    refused(&["dev", "rebuild", "asia", "--port", "22200"], "asia is not removed");
+    assert_eq!(run_page("docs/start/local-regions.md", &dev.exports), 13);
     assert_eq!(dev.stop(), Some(0));
 }
 

@@ -347,3 +347,32 @@ async fn a_recovered_installation_holds_its_timers_only_if_one_waits() {
     hold(&client("eu", &eu), 1, HOUR).await.unwrap();
     assert_eq!(recover(&mut eu), "timers are released; 0 were overdue\n");
 }
+
+#[test]
+fn a_rebuilt_region_gets_back_what_was_taken_from_it_and_has_not_moved_since() {
+    let (_dir, [mut eu, mut us]) = box_office();
+    for command in [
+        "homes declare lot eu --wait",
+        "homes declare cart us --wait",
+        "homes move cart-7 eu --wait",
+        "groups create biller --category seat",
+    ] {
+        at(&eu, command);
+    }
+    at(&us, "groups create mailer --category cart");
+    cut_off(&eu, &mut us);
+    remove(&mut eu, &mut us, "");
+    at(&us, "homes end lot");
+    std::fs::remove_dir_all(eu.data()).unwrap();
+    eu.configure("learner = true");
+    eu.spawn(anabranch::<&str>([]));
+    let rebuilt = run(["regions", "rebuild", "eu", "--within", "120", "--config", &us.config()]);
+    let said = text(&rebuilt.stderr);
+    assert!(said.contains("run `anabranch regions move-back eu` in us"), "{said}");
+
+    let listed = "category seat would move to eu\nstream cart-7 would move to eu\ngroup biller would move to eu\n";
+    assert_eq!(at(&us, "regions move-back eu --dry-run"), listed);
+    assert_eq!(at(&us, "regions move-back eu"), listed.replace("would move", "has moved"));
+    assert!(at(&us, "regions move-back eu").starts_with("nothing"));
+    assert!(at(&us, "append seat-1 Held --json").contains(r#""dot":"eu/"#));
+}

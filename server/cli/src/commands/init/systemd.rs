@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use super::plan::Region;
+use super::plan::{Node, Region};
 use super::secrets::Secrets;
 use super::{quoted, write_files};
 
@@ -27,7 +27,13 @@ pub fn check(regions: &[Region]) -> Result<()> {
 
 /// Returns the name of the first node's folder.
 pub fn write(out: &Path, regions: &[Region], secrets: &Secrets) -> Result<String> {
-    let mut folders = Vec::new();
+    let folder_of = |region: &Region, node: &Node| format!("{}-{}", region.name, node.id);
+    let folders = regions
+        .iter()
+        .flat_map(|region| region.nodes.iter().map(move |node| folder_of(region, node)));
+    let mut folders = Vec::from_iter(folders);
+    let all = folders.join(" ");
+    let site = quoted(out.to_string_lossy().trim_end_matches('/'));
     for region in regions {
         let mut files = secrets.files(region)?;
         let variables = region.environment.iter();
@@ -38,7 +44,8 @@ pub fn write(out: &Path, regions: &[Region], secrets: &Secrets) -> Result<String
             let api = node.member()?.api;
             let fill = |text: &str| {
                 let text = text.replace("@DATA@", &data_dir).replace("@API@", &api);
-                text.replace("@NODE@", &node.id.to_string())
+                let text = text.replace("@NODE@", &node.id.to_string());
+                text.replace("@NODES@", &all).replace("@SITE@", &site)
             };
             files.extend([
                 ("host", format!("{}\n", node.host)),
@@ -47,12 +54,10 @@ pub fn write(out: &Path, regions: &[Region], secrets: &Secrets) -> Result<String
                 ("run", fill(include_str!("systemd/run.sh"))),
                 ("set-up", fill(include_str!("systemd/set-up.sh"))),
             ]);
-            let folder = format!("{}-{}", region.name, node.id);
-            write_files(&out.join(&folder), &files)?;
-            folders.push(folder);
+            write_files(&out.join(folder_of(region, node)), &files)?;
         }
     }
-    let install = include_str!("systemd/install.sh").replace("@NODES@", &folders.join(" "));
+    let install = include_str!("systemd/install.sh").replace("@NODES@", &all);
     write_files(out, &[("install", install)].into())?;
     Ok(folders.swap_remove(0))
 }

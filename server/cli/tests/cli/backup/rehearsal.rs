@@ -164,7 +164,7 @@ async fn after_a_real_loss_the_plan_names_the_backups_that_wait_and_can_be_run_a
     us.configure("learner = true");
     us.spawn(anabranch::<&str>([]));
     let (is_done, said) = complete(&mut eu, COMPLETE);
-    assert!(is_done && said.contains("backups of us resume once you have run"), "{said}");
+    assert!(is_done && said.contains("run `anabranch backup take-over` in us"), "{said}");
     assert_eq!(backed_up(&place_in(dir.path())).await, [1, 2]);
     let again = at(&eu, COMPLETE);
     assert!(again.contains("equal: all ") && !again.contains("step 1"), "{again}");

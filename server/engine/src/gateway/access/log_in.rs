@@ -158,7 +158,7 @@ impl Gateway {
             }
             Credentials::Certificate(Certified::Region(region)) => {
                 return Err(refuse(&format!(
-                    "the certificate of region {region} counts only in that region"
+                    "the certificate of region {region} counts only in that region; log in as a user, such as with --user"
                 )));
             }
             Credentials::Certificate(Certified::Nameless(_)) => {

@@ -9,6 +9,8 @@ set -a
 . "$here/environment"
 export ANABRANCH_CONFIG="$here/node.toml" ANABRANCH_ENDPOINT="https://@API@"
 export ANABRANCH_CA="$here/ca.crt" ANABRANCH_CERT="$here/tls.crt" ANABRANCH_KEY="$here/tls.key"
+# Plans print the commands of this site.
+export ANABRANCH_SITE=@SITE@ ANABRANCH_SITE_NODES="@NODES@"
 # The node must be able to read the files that `restore` and `recover` write.
 if [ "$(id -u)" = 0 ] && [ "$(stat -c %G "$here")" = anabranch ]; then
     exec runuser -u anabranch -- "$binary" "$@"

@@ -47,6 +47,9 @@ fi
 
 served=false
 if "$etc/run" health >/dev/null 2>&1; then served=true; fi
+if [ "${1:-}" = --idle ] && $served; then
+    refuse "node @NODE@ serves clients, so no data was deleted; if you mean this node, first stop it with install --stopped"
+fi
 # A node that serves no clients may still be part of the majority, as long as its region has a leader.
 may_vote() {
     $served || { systemctl is-active --quiet anabranch && "$new/run" members >/dev/null 2>&1; }
@@ -64,10 +67,20 @@ rm "$new/anabranch" "$new/anabranch.service" "$new/set-up"
 mv "$new"/* "$etc"
 systemctl daemon-reload
 systemctl enable --quiet anabranch
-if [ "${1:-}" = --stopped ]; then
+case ${1:-} in
+--stopped | --idle)
     systemctl stop anabranch
     exit
-fi
+    ;;
+--empty)
+    systemctl stop anabranch
+    # A learner never founds a region. The key counts only for a new log, so the next installation may drop it.
+    if grep -q '^\[\[regions\]\]' "$etc/node.toml"; then
+        sed -i -e '/^learner = /d' -e '1a learner = true' "$etc/node.toml"
+    fi
+    find @DATA@/ -mindepth 1 -maxdepth 1 ! -name lost+found -exec rm -rf {} +
+    ;;
+esac
 systemctl restart anabranch
 
 # The next node must not stop before this one serves again. A new node cannot serve until the others run.
