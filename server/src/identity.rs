@@ -16,8 +16,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::env::Seeds;
+use crate::keys::at_rest;
 
 pub(crate) const IDENTITY_FILE: &str = "identity.toml";
+const NEW_IDENTITY_FILE: &str = "identity.toml.new";
 /// Name of the file that is locked while a process uses the folder.
 pub const LOCK_FILE: &str = "lock";
 /// Folder in which a restore keeps the shards' folders until all their logs are whole.
@@ -260,6 +262,31 @@ impl DataFolder {
         }
     }
 
+    /// Empties a folder that was opened, but has never had a log. Leaves any other folder alone, also one that is in use.
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    pub fn clear_if_unused(disk: &dyn Disk) -> io::Result<()> {
+        let first = [at_rest::NEW_FILE, at_rest::FILE, NEW_IDENTITY_FILE, IDENTITY_FILE, LOCK_FILE];
+        let names = || disk.list(Path::new("")).unwrap_or_default();
+        let is_unused =
+            || names().iter().all(|name| name == "lost+found" || first.contains(&&**name));
+        if !names().iter().any(|name| name == LOCK_FILE) || !is_unused() {
+            return Ok(());
+        }
+        let Ok(_lock) = disk.lock(Path::new(LOCK_FILE)) else { return Ok(()) };
+        // A log that is only not mounted still needs its keys.
+        let identity = read(disk, Path::new(IDENTITY_FILE)).ok();
+        let has_no_shard =
+            |text: String| toml::from_str::<Written>(&text).is_ok_and(|it| it.shards.is_empty());
+        if !is_unused() || !identity.is_none_or(has_no_shard) {
+            return Ok(());
+        }
+        let present = names();
+        let mut files = first.into_iter().filter(|file| present.iter().any(|name| name == file));
+        files.try_for_each(|file| disk.remove(Path::new(file)))
+    }
+
     /// Removes the identity and the lock of a folder in which no node has run.
     pub(crate) fn disown(&self) -> io::Result<()> {
         self.disk.remove(Path::new(IDENTITY_FILE))?;
@@ -269,7 +296,7 @@ impl DataFolder {
     /// Replaces the file. Writes the new content beside it, then renames it, and syncs each step.
     fn write(&self, written: &Written) -> Result<(), FolderError> {
         let file = Path::new(IDENTITY_FILE);
-        let new = Path::new("identity.toml.new");
+        let new = Path::new(NEW_IDENTITY_FILE);
         let text = toml::to_string(written).expect("an identity has a TOML form");
         let write = || {
             let open = self.disk.open(new, OpenMode::ReadWrite)?;

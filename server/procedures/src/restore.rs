@@ -7,6 +7,7 @@ mod needed;
 use anabranch_backup::{Error, Manifest, Owner, Place, check_continues, command_in};
 use anabranch_core::{Command, NodeId, Stamp};
 use anabranch_server::config::ValidConfig;
+use anabranch_server::identity::DataFolder;
 use anabranch_server::node::{
     AfterRestore, Copied, Environment, Filled, Restore, RestoreError, Scope, TimerChoice,
 };
@@ -119,6 +120,8 @@ async fn restore_log(
     let place = environment.storage.backups(address)?;
     let backups = backups(&place, &config, &owner, order).await?;
     let clock = environment.clock.clone();
+    DataFolder::clear_if_unused(&*environment.storage.disk(config.data_dir()))
+        .context("remove what an interrupted restore has left")?;
     let mut restore = Restore::begin(config, *scope, environment).await?;
     let needed = Needed::default();
     let mut access = Settings::default();

@@ -294,3 +294,20 @@ fn a_backup_that_must_exist_is_not_begun_in_an_empty_mount_point() {
     assert_eq!([warns(), warns()], [true, false]);
     at(&eu, &again);
 }
+
+#[test]
+fn a_restore_that_is_killed_in_its_first_moments_can_be_repeated() {
+    let (dir, mut eu) = one_region();
+    let place = place_in(dir.path());
+    at(&eu, &format!("backup create {place}"));
+    destroy(&mut eu);
+    // The key's command kills the restore, once.
+    let killed = dir.path().join("killed");
+    let script = format!("mkdir {} && kill -9 $PPID; echo {}", killed.display(), "ab".repeat(32));
+    eu.configure(&format!("disk-key-command = ['sh', '-c', '{script}']"));
+    let restore = format!("restore {place} --as installation");
+    try_at(&eu, &restore).unwrap_err();
+    assert!(killed.exists());
+    at(&eu, &restore);
+    eu.start();
+}
