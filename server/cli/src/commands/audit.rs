@@ -2,6 +2,7 @@
 
 use anabranch_client::From;
 use anabranch_client::access::AUDIT;
+use anabranch_core::happened::RECOVERED_KEY;
 use anabranch_server::utc::utc;
 use anyhow::Result;
 use serde_json::{Map, Value};
@@ -32,6 +33,12 @@ pub async fn run(Args { bounds, connect }: Args) -> Result<Exit> {
         line.insert("time".into(), utc(event.happened_ms()).into());
         // Unlike the name of the stream, the origin cannot be forged by another region.
         line.insert("region".into(), event.dot.origin.region.as_str().into());
+        line.extend(
+            event
+                .metadata
+                .get(RECOVERED_KEY)
+                .map(|lost| ("recovered".into(), lost.as_str().into())),
+        );
         line.insert("outcome".into(), event.kind.into());
         println!("{}", Value::Object(line));
     }

@@ -44,7 +44,7 @@ impl Kind {
             };
         };
         let found = match system {
-            Forgotten | Unknown => Self::Event,
+            Forgotten | Audit | Unknown => Self::Event,
             Timer => Self::Timer,
             Group(_) => match groups::Record::read(kind, payload) {
                 Ok(groups::Record::Settled(_)) => Self::Acknowledgement,
@@ -61,7 +61,7 @@ impl Kind {
             Definition(_) | Policy(_) | Schema(_) | Topic(_) | Metadata => Self::Declaration,
             Home(_) | Residency(_) | Savepoint => Self::Setting,
             Access => Self::Elsewhere,
-            Regions | Audit | Heartbeat | Prepared | ProtocolState | Partitions | TimerHolds => {
+            Regions | Heartbeat | Prepared | ProtocolState | Partitions | TimerHolds => {
                 Self::Bookkeeping
             }
         };

@@ -106,3 +106,38 @@ async fn an_import_after_a_restore_repeats_what_took_access_away() {
     eu.done(&format!("import {file}"));
     assert_eq!(readers(&eu), ["ada"]);
 }
+
+#[tokio::test]
+async fn a_recovery_brings_back_who_has_deleted_and_revoked() {
+    let (_dir, regions) = two_regions_down();
+    let [mut eu, mut us] = Node::start(regions, |_| {});
+    add_users(&eu).await;
+    for name in ["admin", "carol"] {
+        eu.user(name, &["administer"]).await;
+    }
+    eu.await_done("append order-1 Placed --regions 2");
+    us.process.stop();
+    // Both changes are made, whether or not the command can report that another region has them.
+    eu.run("delete order-1 --user carol");
+    eu.run("access remove user eve --user carol");
+    eu.process.kill();
+    us.process.spawn(anabranch::<&str>([]));
+    us.await_done("append probe Probed");
+    us.done(&format!("regions remove eu --accept-loss test --config {}", us.process.config()));
+    eu.process.spawn(anabranch::<&str>([]));
+
+    let recover = format!("regions recover-events --from {}", eu.url);
+    us.await_done(&format!("{recover} --user admin"));
+    assert!(us.done(&format!("{recover} --user admin")).ends_with("appended: 0\n"));
+    let audit = us.done("audit");
+    let of_carol = Vec::from_iter(audit.lines().filter(|line| line.contains(r#""user":"carol""#)));
+    assert!(of_carol.iter().all(|line| line.contains(r#""recovered":"eu/"#)), "{audit}");
+    for words in ["order-1", "user eve"] {
+        assert!(of_carol.iter().any(|line| line.contains(words)), "{words}: {audit}");
+    }
+    us.refuses(&recover, "--user");
+    let forged = event("Allowed").metadata(anabranch_core::happened::RECOVERED_KEY, "eu/1");
+    let clerk = us.user("clerk", &["append *", "operate"]).await;
+    let refused = clerk.append("$audit-eu", forged).await.unwrap_err();
+    assert!(matches!(refused.refusal(), Some(Refusal::Denied(_))), "{refused}");
+}

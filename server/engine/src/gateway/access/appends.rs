@@ -141,7 +141,8 @@ impl Gateway {
 
 /// Checks the rules that hold for every caller, also while access control is off.
 fn check_own(shard: &Shard, event: &Event) -> Result<(), Invalid> {
-    if category(&event.stream) == AUDIT {
+    // A recovered record needs an administrator, stays marked, and gets an audit record of its own.
+    if category(&event.stream) == AUDIT && !event.metadata.contains_key(RECOVERED_KEY) {
         return Err(Invalid::new(
             "events.stream",
             "belongs to the audit log; clients cannot append to it",
