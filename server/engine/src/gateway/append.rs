@@ -547,7 +547,7 @@ fn log(error: &shard::AppendError, trace: Option<TraceParent>) {
     use shard::AppendError::{Refused, Unknown};
     let trace_id = trace.map(TraceParent::trace_id);
     match error {
-        Unknown { .. } | Refused(Refusal::ClockWrong { .. } | Refusal::Forgetful { .. }) => {
+        Unknown { .. } | Refused(Refusal::ClockWrong { .. }) => {
             tracing::warn!(%error, trace_id, "an append failed");
         }
         _ => tracing::debug!(%error, trace_id, "an append was refused"),

@@ -324,3 +324,19 @@ fn recover_twice(member: &Region, sealed: &Region) {
     let again = at(member, &format!("regions recover-events --from {}", sealed.endpoint));
     assert!(again.ends_with("appended: 0\n"), "{again}");
 }
+
+#[test]
+fn a_forked_region_logs_its_fork_and_not_each_refused_append() {
+    let (dir, [mut asia, mut eu, mut us]) = split();
+    eu.stop();
+    spawn(&mut us);
+    asia.kill();
+    let log = dir.path().join("eu.log");
+    let mut logging = anabranch::<&str>([]);
+    logging.stderr(std::fs::File::create(&log).unwrap());
+    eu.spawn(logging);
+    let logged = || std::fs::read_to_string(&log).unwrap();
+    eventually("the fork is logged", || logged().contains("writes no events now"));
+    refused(&eu, "append account-1 Paid", "has forked");
+    assert!(!logged().contains("an append failed"), "{}", logged());
+}
