@@ -437,6 +437,9 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
         local.add(region.as_str(), (0..plan.nodes).map(node));
         local.certify(at, region.as_str())?;
     }
+    if plan.has_master_key {
+        secret(&folder.join(MASTER_KEY))?;
+    }
     let mut sites = Vec::new();
     for (at, region) in plan.map.regions.iter().enumerate() {
         let mut seats = Vec::new();
@@ -444,20 +447,13 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
             let mut planned = local.config(at, place.into());
             planned.listen.console = Some(ports.at(at, Kind::Console, place).to_string());
             planned.access.enabled = plan.has_login;
+            // Also without the flag, because the nodes cannot start without the key of an earlier start.
+            planned.master_key_file = folder.join(MASTER_KEY).exists().then(|| MASTER_KEY.into());
             let mut config = keep(&local.file(at, place.into()), &planned)?;
             // These stay out of the file, so that `anabranch serve` opens no way to write unasked.
             config.listen.http.get_or_insert(ports.at(at, Kind::Http, place).to_string());
             config.console_appends = true;
             config.access.enabled = plan.has_login;
-            // The nodes cannot start without the key of an earlier start.
-            let key = folder.join(MASTER_KEY);
-            if config.master_key_file.is_none()
-                && config.master_key_command.is_empty()
-                && (plan.has_master_key || key.exists())
-            {
-                secret(&key)?;
-                config.master_key_file = Some(key);
-            }
             if plan.has_kafka {
                 config.kafka_auto_partitions = Some(1);
                 config.listen.kafka = Some(ports.at(at, Kind::Kafka, place).to_string());
@@ -471,7 +467,7 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
 }
 
 /// Writes the configuration to a file that `anabranch serve` can use, and returns what the file says. A file of
-/// an earlier start stays as it is, with the changes that its user has made.
+/// an earlier start keeps the changes that its user has made. It only gains access control and the master key.
 fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
     if !file.exists() {
         std::fs::write(file, planned.to_toml())
@@ -490,7 +486,21 @@ fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
          `anabranch serve`",
         file.display()
     );
-    Ok(Config { access: Access::off(), ..kept })
+    let has_key = kept.master_key_file.is_some() || !kept.master_key_command.is_empty();
+    let gains_key = !has_key && planned.master_key_file.is_some();
+    if gains_key || kept.access.enabled != planned.access.enabled {
+        let mut keys: toml::Table = crate::input::read(file)?.parse()?;
+        if gains_key {
+            keys.insert("master-key-file".into(), MASTER_KEY.into());
+        }
+        // Access control is on unless this table turns it off.
+        if let Some(toml::Value::Table(access)) = keys.get_mut("access") {
+            access.insert("enabled".into(), planned.access.enabled.into());
+        }
+        std::fs::write(file, keys.to_string())
+            .with_context(|| format!("write {}", file.display()))?;
+    }
+    Ok(Config { access: Access::off(), ..Config::read(file)? })
 }
 
 /// Returns Raft timeouts for many nodes on few cores. A leader that is only busy must not count as dead.

@@ -148,3 +148,27 @@ fn one_node_keeps_its_events_in_a_folder_and_says_what_is_in_its_way() {
     let dev = Dev::start(&args);
     run_block("$ anabranch read --stream order-1\n…tea…", &dev.exports);
 }
+
+#[test]
+fn the_file_of_dev_gets_the_login_and_the_master_key_of_a_later_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().to_str().unwrap();
+    let args = ["dev", "--port", "20800", "--data", data];
+    assert_eq!(Dev::start(&args).stop(), Some(0));
+    let dev = Dev::start(&[&args[..], &["--master-key"]].concat());
+    run_block(
+        "$ anabranch append user-1 Named --subject ada --data 1\n…\n$ anabranch keys save saved.keys\nkeys in saved.keys: 1",
+        &dev.exports,
+    );
+    assert_eq!(dev.stop(), Some(0));
+    assert_eq!(Dev::start(&[&args[..], &["--login"]].concat()).stop(), Some(0));
+
+    let _served =
+        Process::serve(&mut anabranch::<&str>([]), &dir.path().join("eu-1.toml"), None).unwrap();
+    let ca = format!("{data}/certs/ca.pem");
+    eventually("a stranger is refused", || {
+        let read = |at: &str| run(["read", "--stream", "user-1", "--ca", &ca, "--endpoint", at]);
+        assert!(!read("http://127.0.0.1:20801").status.success(), "everybody can read");
+        text(&read("https://127.0.0.1:20801").stderr).contains("log in")
+    });
+}
