@@ -176,7 +176,7 @@ def stored(node: str) -> Counter[str]:
 
 
 def backed_up_until(region: str = "eu") -> float:
-    return max((int(file.read_text().split()[1]) for file in Path("shop-backups", region).glob("*/whole")), default=0) / 1000
+    return max((int(file.read_text().split()[1]) for file in Path(f"shop-backups-{region}", region).glob("*/whole")), default=0) / 1000
 
 
 def edit_plan(old: str, new: str) -> None:
@@ -186,8 +186,8 @@ def edit_plan(old: str, new: str) -> None:
 
 def install() -> None:
     plan, commands = re.findall(r"```\w+\n(.*?)```", (REPOSITORY / "docs/deploy/production.md").read_text(), re.S)[:2]
-    for bucket in re.findall(r"s3://([\w-]+)", plan):
-        os.mkdir(bucket)
+    for bucket, region in itertools.product(re.findall(r's3://([^"]+)', plan), NODES):
+        os.mkdir(bucket.format(region=region))
     plan = re.sub(r"(\w+-\d)\.example\.com", lambda it: HOSTS[it[1]], plan).replace("s3:/", os.getcwd())
     listen = "".join(f'listen.{name} = "{{host}}:{port}"\n' for name, port in PORTS.items())
     Path("plan.toml").write_text(f'data-dir = "{os.getcwd()}/{{host}}/data"\n{listen}{SETTINGS}{plan}')
@@ -290,8 +290,9 @@ def a_region_that_returns(_: Machines) -> Promise:
 def everything(machines: Machines) -> Promise:
     machines.destroy(*HOSTS)
     until = backed_up_until()
-    shutil.rmtree("shop-archive")
-    os.mkdir("new-archive")
+    for region in NODES:
+        shutil.rmtree(f"shop-archive-{region}")
+        os.mkdir(f"new-archive-{region}")
     edit_plan("shop-archive", "new-archive")
     down = restore(machines, "installation")
     sh(f"site/install --empty {' '.join(NODES['us'] + NODES['asia'])}", "delete\n")
@@ -306,7 +307,7 @@ def await_backup(region: str = "eu") -> None:
 
 
 def drill(machines: Machines, load: Load) -> None:
-    eventually("segments are archived", lambda: len(list(Path("shop-archive/eu").glob("*/*/*/parts-*/*"))) > 0, PATIENCE)
+    eventually("segments are archived", lambda: len(list(Path("shop-archive-eu/eu").glob("*/*/*/parts-*/*"))) > 0, PATIENCE)
     print("| lost | all nodes serve after | appends in `eu` paused | acknowledged so far | lost | doubled |")
     held = stored("eu-3")
     gone: set[str] = set()

@@ -6,7 +6,7 @@ mod secrets;
 pub(super) mod site;
 mod systemd;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anabranch_gossip::dev_ca;
@@ -62,6 +62,7 @@ pub fn run(Args { plan, out, kubernetes, new_ca }: Args) -> Result<Exit> {
     let add_admin = include_str!("init/add-admin.sh").replace("@FIRST@", &first);
     write_files(&out, &[("add-admin", add_admin)].into())?;
     regions.iter().for_each(warn);
+    warn_of_shared_buckets(&regions);
     let out = out.display();
     println!("{out}/keys has the keys; keep a copy in a safe place");
     if is_new {
@@ -79,6 +80,26 @@ fn warn(region: &Region) {
     }
     if region.config().backup.is_none() {
         eprintln!("warning: region {name} makes no backups; set backup.to");
+    }
+}
+
+/// A bucket is in one jurisdiction, and a residency rule may come at any time.
+fn warn_of_shared_buckets(regions: &[Region]) {
+    let mut users = BTreeMap::<_, BTreeSet<&str>>::new();
+    for region in regions {
+        let config = region.config();
+        let places =
+            config.archive.iter().map(|it| &it.to).chain(config.backup.iter().map(|it| &it.to));
+        for (scheme, path) in places.filter_map(|place| place.split_once("://")) {
+            let bucket = path.split_once('/').map_or(path, |(bucket, _)| bucket);
+            users.entry((scheme, bucket)).or_default().insert(region.name.as_str());
+        }
+    }
+    for ((scheme, bucket), _) in users.into_iter().filter(|(_, users)| users.len() > 1) {
+        eprintln!(
+            "warning: several regions write payloads to {scheme}://{bucket}, which no residency rule prevents; put \
+             {{region}} into the bucket's name"
+        );
     }
 }
 

@@ -216,3 +216,21 @@ fn a_plan_prints_the_commands_of_its_own_site() {
     assert_eq!(commands("region"), format!("{start}; us-1/run regions rebuild eu --within 600"));
     assert_eq!(commands("installation"), format!("{start}; install --empty us-1"));
 }
+
+#[test]
+fn the_plan_of_the_manual_keeps_the_payloads_of_each_region_in_buckets_of_its_own() {
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/deploy/production.md");
+    let page = fs::read_to_string(page).unwrap();
+    let plan = page.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
+    let dir = tempdir().unwrap();
+    let warnings = |plan: &str| {
+        fs::write(dir.path().join("plan.toml"), plan).unwrap();
+        ends(dir.path(), "init plan.toml", 0)
+    };
+    assert_eq!(warnings(plan), "");
+    let shared = warnings(&plan.replace("-{region}", "/{region}"));
+    assert!(
+        shared.contains("s3://shop-archive,") && shared.contains("s3://shop-backups,"),
+        "{shared}"
+    );
+}
