@@ -287,7 +287,6 @@ impl HistoryWriter {
         let (file, draft) = match (path.symlink_metadata(), path.parent()) {
             (Ok(old), Some(folder)) if old.is_file() => {
                 let (file, draft) = NamedTempFile::new_in(folder).map_err(failed)?.into_parts();
-                file.set_permissions(old.permissions()).map_err(failed)?;
                 (file, Some(draft))
             }
             _ => (File::create(path).map_err(failed)?, None),

@@ -1,8 +1,9 @@
-//! Limits of the process: open files, connections and core dumps.
+//! Limits of the process: open files, connections, core dumps, and the modes of new files.
 
 use std::io;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::fs::Mode;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 
 /// Raises the limit on open files as far as the system allows, and returns it. Many systems begin with 1,024,
 /// which a few hundred connections use up.
@@ -34,4 +35,9 @@ pub fn forbid_core_dumps() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
     Ok(())
+}
+
+/// Keeps other users out of all files and folders that this process creates, also through a library.
+pub fn keep_new_files_private() {
+    umask(Mode::RWXG | Mode::RWXO);
 }

@@ -21,7 +21,7 @@ pub use blocking::{Awaited, blocking, blocking_while_awaited, in_background};
 pub use clock::{Clock, SystemClock};
 pub use dial::{Dialled, dial, dial_api, dial_node, pinging_endpoint};
 pub use ed25519::Ed25519;
-pub use files::{connections_max, forbid_core_dumps, raise_open_files};
+pub use files::{connections_max, forbid_core_dumps, keep_new_files_private, raise_open_files};
 pub use memory::memory_granted;
 pub use net::{BoxStream, ByteStream, Listener, Net, TokioNet, is_address};
 pub use offset_clock::OffsetClock;

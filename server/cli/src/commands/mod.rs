@@ -61,6 +61,7 @@ use std::time::Duration;
 
 use anabranch_procedures::errors::WrongUsage;
 use anabranch_server::config::ConfigError;
+use anabranch_server::env::keep_new_files_private;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use print::clean;
 use tokio::runtime::Builder;
@@ -171,6 +172,11 @@ pub fn main() -> ExitCode {
     // Wrong usage ends here, with code 2.
     let parsed = Cli::from_arg_matches(&help::command().get_matches());
     let command = parsed.unwrap_or_else(|error| error.exit()).command;
+    // These write certificates for others to read, and choose the mode of each secret themselves.
+    if !matches!(command, Command::Init(_) | Command::Certs(_) | Command::Dev(_) | Command::Demo(_))
+    {
+        keep_new_files_private();
+    }
     let runtime = Builder::new_multi_thread().worker_threads(workers()).enable_all().build();
     let done = runtime.map_err(Into::into).and_then(|runtime| {
         let done = runtime.block_on(run(command));

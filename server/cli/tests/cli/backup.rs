@@ -16,6 +16,7 @@ use anabranch_client::{ReadError, event};
 use anabranch_server::utc::utc;
 
 pub use self::copies::copy_of;
+pub use self::scheduled::backed_up;
 use crate::anabranch;
 use crate::groups::client;
 use crate::lifecycle::{agree, at, refused, try_at};

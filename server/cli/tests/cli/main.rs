@@ -34,6 +34,7 @@ mod newcomer;
 mod page;
 mod parked;
 mod pressure;
+mod private_files;
 mod purging;
 mod queries;
 mod region;
