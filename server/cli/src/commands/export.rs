@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::history::{Entry, HistoryError, HistoryWriter, old_import};
 use crate::screen::Progress;
 use anabranch_client::{Client, From, Order};
+use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::event::category;
 use anabranch_core::{Context, Cursor};
 use anyhow::{Result, ensure};
@@ -51,6 +52,9 @@ pub struct Args {
     /// Leave out the events whose payloads this region does not hold, instead of failing
     #[arg(long)]
     skip_withheld: bool,
+    /// Leave out the events that the user may not read, instead of failing
+    #[arg(long)]
+    skip_forbidden: bool,
     /// Print the number of events as JSON; on standard error if the events go to standard output
     #[arg(long)]
     json: bool,
@@ -61,6 +65,14 @@ pub struct Args {
 /// Exports the events that exist now.
 pub async fn run(args: Args) -> Result<Exit> {
     let client = args.connect.client().await?;
+    let reads_all =
+        client.explain_access("", Verb::Read.on(Streams::ALL)).await.map_err(explain)?;
+    ensure!(
+        reads_all.allowed || args.skip_forbidden,
+        "the export would not be complete: {} may not read all streams. Export as a user with the permission \
+         `read *`, or pass --skip-forbidden",
+        reads_all.user
+    );
     let to_stdout = args.file == Path::new("-");
     let mut writer = if to_stdout {
         HistoryWriter::stdout(super::print::json_lines())
@@ -74,7 +86,8 @@ pub async fn run(args: Args) -> Result<Exit> {
     if !taken(writer.finish())? {
         return Ok(Exit::Done);
     }
-    let mut json = json!({ "events": count, "missing": missing });
+    // The node does not tell how many events a user may not read.
+    let mut json = json!({ "events": count, "missing": reads_all.allowed.then_some(missing) });
     if args.skip_withheld {
         json["withheld"] = withheld.into();
     }

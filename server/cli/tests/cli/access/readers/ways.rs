@@ -165,7 +165,8 @@ impl<'a> Reader<'a> {
                 sockets::console(node, user, &query)
             }
             Way::Export(order) => {
-                let output = node.run(&format!("export - --order {order} --user {user}"));
+                let output =
+                    node.run(&format!("export - --order {order} --user {user} --skip-forbidden"));
                 ensure!(output.status.success(), text(&output.stderr));
                 Ok(text(&output.stdout))
             }
