@@ -213,7 +213,7 @@ def slow(eu: Regions) -> None:
 def restored_and_pruned(eu: Regions) -> None:
     eu.must("eu", "forget", "hopper")
     await_backup()
-    eu.must_operate("eu", "backup create s3://events/by-hand --keys s3://events/by-hand.keys")
+    eu.must_operate("eu", "backup create --new s3://events/by-hand --keys s3://events/by-hand.keys")
     eu.must_operate("eu", "backup verify s3://events/by-hand --keys s3://events/by-hand.keys")
     eu.kill("eu")
     shutil.rmtree(eu.folder / "eu-1")

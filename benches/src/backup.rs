@@ -58,7 +58,7 @@ pub async fn run(args: &BackupArgs) -> anyhow::Result<()> {
         Ok(began.elapsed().as_secs_f64())
     };
 
-    let full = time(&binary, "backup create backup").await?;
+    let full = time(&binary, "backup create backup --new").await?;
     client.append("probe-1", event("Probed")).await?;
     let increment = time(&binary, "backup create backup").await?;
     let events = client.status().await?.position;

@@ -12,7 +12,7 @@ from world import World
 
 class Restorable(Cluster):
     def back_up(self, name: str) -> None:
-        self.must_operate("eu", f"backup create {self.folder / name}")
+        self.must_operate("eu", f"backup create --new {self.folder / name}")
 
     def restore(self, name: str) -> None:
         self.kill(*self.ports)

@@ -156,7 +156,7 @@ impl Trial<'_> {
             self.network.links.set_isolated(region, true);
         }
         self.append_some((region, first)).await?;
-        let create = ["backup", "create", &place];
+        let create = ["backup", "create", "--new", &place];
         self.until(async |trial| trial.regions[region].command(first, &create).await).await?;
         if !is_last_copy {
             self.append_some((region, first)).await?;

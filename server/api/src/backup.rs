@@ -58,6 +58,7 @@ impl Backup for Operator {
             manifest_folder: shard.archives().then_some(folder),
             manifest: manifest.map_or(0, |id| id.number),
             has_pointers: store.has_pointers(),
+            has_master_key: shard.state().keys().is_some(),
             purged: shard.first_index() - 1,
             incarnation: life.to_be_bytes().to_vec().into(),
         }))

@@ -81,13 +81,20 @@ pub struct Create {
     /// Read from this node instead of the leader. It needs no quorum, but may lack the newest appends
     #[arg(long, value_name = "ID")]
     from_node: Option<u64>,
-    /// Fail unless the backup and the file of --keys exist, so that an empty mount point gets nothing
+    /// Begin the backup and the file of --keys if they do not exist. Without this flag, an empty mount point gets
+    /// nothing
     #[arg(long)]
+    new: bool,
+    /// The opposite of --new, and the default
+    #[arg(long, hide = true, conflicts_with = "new")]
     existing: bool,
     /// Also save the keys of subjects to this file or object, outside the backup; needs the node's data
     /// directory
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
+    /// Save no keys although the region has a master key, because `keys save` or a schedule saves them
+    #[arg(long, conflicts_with = "keys")]
+    without_keys: bool,
     /// Data directory for --keys, if it is not the one in the configuration file
     #[arg(long, env = "ANABRANCH_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -154,19 +161,27 @@ pub(super) async fn saved_keys(file: Option<&Path>, config: &Path) -> Result<Opt
 }
 
 async fn check_places(args: &Create, keys: Option<&SavedKeys>) -> Result<()> {
-    if args.existing {
-        let found = async { Place::open(&args.place)?.manifest().await }.await;
-        found
-            .with_context(|| format!("{} has no backup to continue; is it mounted?", args.place))?;
+    ensure!(
+        keys.is_none_or(|keys| !is_inside(&keys.file.to_string_lossy(), &args.place)),
+        "the keys need a place outside the backup, or its copies would keep forgotten subjects readable"
+    );
+    if args.new {
+        return Ok(());
+    }
+    let found = async { Place::open(&args.place)?.manifest().await }.await;
+    if let Err(Error::Folder(..) | Error::Missing { .. }) = found {
+        found.with_context(|| {
+            format!(
+                "{} has no backup to continue; is it mounted? To begin one, pass --new",
+                args.place
+            )
+        })?;
     }
     if let Some(keys) = keys {
-        if args.existing {
-            keys.part(0).await.context("the saved keys are missing; is it mounted?")?;
-        }
-        ensure!(
-            !is_inside(&keys.file.to_string_lossy(), &args.place),
-            "the keys need a place outside the backup, or its copies would keep forgotten subjects readable"
-        );
+        let found = keys.part(0).await;
+        found.context(
+            "there are no saved keys to continue; is it mounted? To begin them, pass --new",
+        )?;
     }
     Ok(())
 }
@@ -175,12 +190,19 @@ async fn create(args: &Create) -> Result<()> {
     let region = region_of(&args.config)?;
     let keys = saved_keys(args.keys.as_deref(), &args.config).await?;
     check_places(args, keys.as_ref()).await?;
+    let config = Config::read(&args.config)?;
     let needed = Needed::default();
     // All ends are taken first, so that the shards are of nearly the same moment.
     let logs = try_join_all(
         (0..region.shards).map(|shard| RemoteLog::open(&region, shard, args.from_node)),
     )
     .await?;
+    let has_master_key = config.master_key()?.is_some() || logs.iter().any(|it| it.has_master_key);
+    ensure!(
+        !has_master_key || keys.is_some() || args.without_keys,
+        "the region has a master key, and a backup does not contain the keys of subjects. Save them with --keys FILE, \
+         or pass --without-keys if `anabranch keys save` or a schedule saves them"
+    );
     for log in logs {
         let RemoteLog { shard, unconfirmed, .. } = log;
         if args.from_node.is_some() && unconfirmed > 0 {
@@ -197,10 +219,6 @@ async fn create(args: &Create) -> Result<()> {
             ensure!(
                 !place.generations().await.is_ok_and(|all| !all.is_empty()),
                 "{} holds scheduled backups; name another place",
-                args.place
-            );
-            eprintln!(
-                "warning: {} has no backup, so a new one begins. If you expected one, is it mounted? --existing refuses this",
                 args.place
             );
         }
@@ -220,7 +238,6 @@ async fn create(args: &Create) -> Result<()> {
         }
     }
     let Some(keys) = keys else { return Ok(()) };
-    let config = Config::read(&args.config)?;
     save_keys(&keys, args.data_dir.as_ref().unwrap_or(&config.data_dir), &needed).await
 }
 

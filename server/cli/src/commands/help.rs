@@ -57,7 +57,7 @@ const EXAMPLES: [(&str, &[&str]); 18] = [
     ("status", &["--endpoint http://127.0.0.1:7101,http://127.0.0.1:7201"]),
     ("verify", &["--wait 60"]),
     ("regions remove", &["asia --config eu-1.toml --dry-run"]),
-    ("backup create", &["/mnt/backups --config eu-1.toml"]),
+    ("backup create", &["/mnt/backups --config eu-1.toml --new"]),
 ];
 
 /// Commands that use the configuration of a node, but do not serve.

@@ -75,7 +75,7 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
     }
     eu.start();
     let backups = ["before", "after"].map(|name| dir.path().join(name));
-    at(&eu, &format!("backup create {}", backups[0].display()));
+    at(&eu, &format!("backup create --new {}", backups[0].display()));
     client.delete("secret-1").await.unwrap();
     eventually("the deleted bytes leave the archive", || !holds(&archive, "secret!end"));
     assert!(!holds(&eu.data(), "secret!end"), "nor are they in the cache");
@@ -84,7 +84,7 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
     // The older backup still has the deleted bytes. A restore must not show them.
     let events = at(&eu, "read --all");
     for backup in &backups {
-        at(&eu, &format!("backup create {}", backup.display()));
+        at(&eu, &format!("backup create --new {}", backup.display()));
     }
     assert!(holds(&backups[0], "secret!end"));
     renumber(&eu, 2);
@@ -226,7 +226,9 @@ async fn nodes_that_join_a_restored_region_leave_the_folder_of_its_former_life_a
     for _ in 0..100 {
         client.append("note-1", event("Noted").payload("x".repeat(200_000))).await.unwrap();
     }
-    eventually("it is copied", || try_at(&nodes[0], &format!("backup create {backup}")).is_ok());
+    eventually("it is copied", || {
+        try_at(&nodes[0], &format!("backup create --new {backup}")).is_ok()
+    });
     nodes.iter_mut().for_each(destroy);
 
     at(&nodes[0], &format!("restore {backup} --as installation"));

@@ -102,8 +102,9 @@ async fn a_region_is_backed_up_under_load_destroyed_and_restored() {
     let mut written = 0;
     for _ in 0..3 {
         saved = at(&eu, "read --all");
-        let mut backup =
-            anabranch(["backup", "create", &place, "--config", &eu.config()]).spawn().unwrap();
+        let mut backup = anabranch(["backup", "create", "--new", &place, "--config", &eu.config()])
+            .spawn()
+            .unwrap();
         while backup.try_wait().unwrap().is_none() {
             writers[written % 2].append("cart-1", event("Added")).await.unwrap();
             written += 1;
@@ -192,14 +193,14 @@ async fn the_only_region_goes_back_in_time_and_gets_a_second_node() {
     while writer.append("cart-1", event("Bad")).await.unwrap().stamp.unix_ms() == good_ms {
         saved = at(&eu, "read --all");
     }
-    at(&eu, &format!("backup create {place} --from-node 1"));
+    at(&eu, &format!("backup create --new {place} --from-node 1"));
     destroy(&mut eu);
     renumber(&eu, 2);
     at(&eu, &format!("restore {place} --as installation --until {}", utc(good_ms)));
     eu.start();
     begins_with(&eu, "regional", &saved);
     assert_eq!(at(&eu, "read --stream cart-1").lines().count(), saved.matches("cart-1@").count());
-    refused(&eu, &format!("backup create {place}"), "does not continue the backup");
+    refused(&eu, &format!("backup create --new {place}"), "does not continue the backup");
 
     let mut second = second_node(dir.path(), &eu);
     refused(&second, &format!("restore {place} --as installation"), "node 2 has the lowest id");
@@ -264,7 +265,7 @@ fn a_region_that_is_restored_from_before_a_deletion_does_not_undo_it() {
     let (dir, [asia, mut eu, us]) = three_regions();
     let place = place_in(dir.path());
     at(&eu, "append cart-1 Added");
-    at(&eu, &format!("backup create {place}"));
+    at(&eu, &format!("backup create --new {place}"));
     at(&eu, "delete cart-1");
     agree(&eu);
     destroy(&mut eu);
@@ -281,19 +282,18 @@ fn a_region_that_is_restored_from_before_a_deletion_does_not_undo_it() {
 }
 
 #[test]
-fn a_backup_that_must_exist_is_not_begun_in_an_empty_mount_point() {
+fn a_backup_is_not_begun_in_an_empty_mount_point() {
     let (dir, eu) = one_region();
     let place = place_in(dir.path());
-    let again = format!("backup create {place} --existing");
+    let again = format!("backup create {place}");
+    refused(&eu, &again, "is it mounted? To begin one, pass --new");
+    assert!(!Path::new(&place).exists());
     fs::create_dir(&place).unwrap();
-    refused(&eu, &again, "is it mounted?");
+    refused(&eu, &again, "is it mounted? To begin one, pass --new");
     assert_eq!(fs::read_dir(&place).unwrap().count(), 0);
-    let warns = || {
-        let created = crate::run(["backup", "create", &place, "--config", &eu.config()]);
-        crate::text(&created.stderr).contains("a new one begins")
-    };
-    assert_eq!([warns(), warns()], [true, false]);
+    at(&eu, &format!("{again} --new"));
     at(&eu, &again);
+    at(&eu, &format!("{again} --existing"));
 }
 
 #[test]

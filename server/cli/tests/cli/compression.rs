@@ -52,7 +52,7 @@ async fn compressed_segments_are_compacted_indexed_and_backed_up() {
     let backup = dir.path().join("backup");
     for _ in 0..2 {
         at(&eu, "append chunk-1 Noted");
-        at(&eu, &format!("backup create {}", backup.display()));
+        at(&eu, &format!("backup create --new {}", backup.display()));
     }
     destroy(&mut eu);
     renumber(&eu, 2);

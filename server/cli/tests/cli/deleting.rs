@@ -100,7 +100,7 @@ async fn a_new_backup_lacks_the_bytes_that_have_left_the_disk() {
     client.delete("gone-1").await.unwrap();
     eventually("the bytes are gone", || !is_in_log(&eu, "secret"));
     let backup = dir.path().join("backup").display().to_string();
-    crate::done(["backup", "create", &backup, "--config", &eu.config()]);
+    crate::done(["backup", "create", "--new", &backup, "--config", &eu.config()]);
     let has = |text| {
         std::process::Command::new("grep").args(["-rq", text, &backup]).status().unwrap().success()
     };

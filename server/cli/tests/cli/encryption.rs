@@ -38,7 +38,7 @@ fn no_file_shows_an_event_and_the_key_changes_while_the_node_runs() {
     set_keys(&format!("{new}\n{old}\n"));
     eventually("the node takes the new key", || wrapped() != before);
     let backup = dir.path().join("backup").display().to_string();
-    done(["backup", "create", &backup, "--config", &node.config()]);
+    done(["backup", "create", "--new", &backup, "--config", &node.config()]);
     assert_eq!(node.stop(), Some(0));
     let is_hidden = |node: &Region| {
         ["wages-of-ann", "WageRaised", "a-company-car", "contraband"]

@@ -302,7 +302,7 @@ fn saved_keys_are_restored_except_forgotten_ones_and_only_with_their_master_key(
     at(&eu, &format!("keys save {saved}"));
     at(&eu, "forget p1");
     let backup = dir.path().join("backup").display().to_string();
-    at(&eu, &format!("backup create {backup}"));
+    at(&eu, &format!("backup create --new {backup} --without-keys"));
     assert!(!holds(Path::new(&backup), b"Babbage") && !holds(Path::new(&backup), &newest_key(&eu)));
     refused(&eu, &restore, "is in use");
     eu.stop();

@@ -57,7 +57,7 @@ async fn no_excluded_region_has_a_marked_payload_after_a_join_and_a_restore() {
     let ticket = writer.prepare("clinic", [("patient-1", prepared)]).await.unwrap();
     writer.commit(&ticket).await.unwrap();
     refused(&us, &format!("append patient-1 Named --data {}", marked("refused")), "ch,eu");
-    at(&ch, &format!("backup create {}", backup("early").display()));
+    at(&ch, &format!("backup create --new {}", backup("early").display()));
 
     // At first, only an excluded region can tell ch of this event.
     ch.kill();
@@ -93,7 +93,7 @@ async fn no_excluded_region_has_a_marked_payload_after_a_join_and_a_restore() {
         let withheld = events.lines().filter(|line| line.contains("$withheld")).count();
         assert_eq!((events.lines().count(), withheld), (5, ALL.len() - wanted.len()), "{name}");
         let answers = marks(&at(&region, "read --all --json"));
-        at(&region, &format!("backup create {}", backup(name).display()));
+        at(&region, &format!("backup create --new {}", backup(name).display()));
         assert_eq!(region.stop(), Some(0));
         let files = marks_below(&region.data());
         for (place, found) in

@@ -171,7 +171,7 @@ async fn an_import_after_a_restore_keeps_sold_seats_sold_and_lets_the_others_exp
         for seat in [1, 3] {
             hold(&before, seat, Duration::from_secs(3)).await.unwrap();
         }
-        at(&eu, &format!("backup create {place}"));
+        at(&eu, &format!("backup create --new {place}"));
         sell(&before, 1).await.unwrap();
         await_timers(&eu, 0);
         hold(&before, 4, Duration::from_secs(3)).await.unwrap();

@@ -260,10 +260,10 @@ fn each_holder_brings_its_payloads_back_after_all_regions_were_lost() {
     let named = at(&eu, r#"append patient-1 Named --data "Ada" --json"#);
     let until = utc(serde_json::from_str::<Value>(&named).unwrap()["unix_ms"].as_u64().unwrap());
     agree(&eu);
-    at(&us, &format!("backup create {of_us}"));
+    at(&us, &format!("backup create --new {of_us}"));
     destroy(&mut us);
     at(&eu, "append patient-1 Lost");
-    at(&eu, &format!("backup create {of_eu}"));
+    at(&eu, &format!("backup create --new {of_eu}"));
     destroy(&mut eu);
 
     assert!(at(&us, &format!("backup verify {of_us}")).contains("payloads: 1 held in eu"));

@@ -122,7 +122,7 @@ fn all_shards_are_backed_up_and_restored() {
     let place = dir.path().join("backup").display().to_string();
     fill(&eu, "order");
     let orders = at(&eu, "read --category order");
-    at(&eu, &format!("backup create {place}"));
+    at(&eu, &format!("backup create --new {place}"));
     assert_eq!(at(&eu, &format!("backup verify {place}")).lines().count(), 3);
     destroy(&mut eu);
     renumber(&eu, 2);

@@ -24,7 +24,9 @@ const QUESTIONS: [&str; 9] = [
 
 pub fn record(site: &Site, release: &Path) {
     for region in ["eu", "us"] {
-        site.done(&format!("backup create {region}.backup --keys {region}.keys -c {region}.toml"));
+        site.done(&format!(
+            "backup create --new {region}.backup --keys {region}.keys -c {region}.toml"
+        ));
     }
     site.done("export export.ndjson.zst");
     fs::write(site.path("exported"), site.done("export -")).unwrap();

@@ -38,7 +38,7 @@ pub fn record(mut site: Site, release: &Path) {
     site.done("groups consume chores --run false --limit 1");
     site.done("append job-1 Queued");
     site.done("verify --wait 50 --endpoint $EU,$US");
-    site.done("backup create eu.backup -c eu.toml");
+    site.done("backup create --new eu.backup --without-keys -c eu.toml");
     save_answers(&site, &QUESTIONS);
     site.end("us", "KILL");
     site.end("eu", "TERM");

@@ -32,6 +32,8 @@ pub struct RemoteLog {
     pub shard: u16,
     /// Number of entries that the node does not know to be committed.
     pub unconfirmed: u64,
+    /// True if the node may have payloads that need the keys of subjects.
+    pub has_master_key: bool,
     client: BackupClient<Channel>,
     owner: Owner,
     life: Incarnation,
@@ -50,13 +52,31 @@ impl RemoteLog {
         let mut client = BackupClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let begun =
             client.begin(BeginRequest { shard: shard.into(), confirmed: node.is_none() }).await;
-        let BeginResponse { cluster, region, end, unconfirmed, purged, incarnation, .. } =
-            begun.map_err(|status| answered(&at, status))?.into_inner();
+        let BeginResponse {
+            cluster,
+            region,
+            end,
+            unconfirmed,
+            purged,
+            incarnation,
+            has_master_key,
+            ..
+        } = begun.map_err(|status| answered(&at, status))?.into_inner();
         let owner = Owner { cluster, region: region.parse()? };
         let life =
             incarnation[..].try_into().with_context(|| format!("{at} has sent no incarnation"))?;
         let life = Incarnation(u128::from_be_bytes(life));
-        Ok(Self { at, shard, unconfirmed, client, owner, life, first: purged + 1, end })
+        Ok(Self {
+            at,
+            shard,
+            unconfirmed,
+            has_master_key,
+            client,
+            owner,
+            life,
+            first: purged + 1,
+            end,
+        })
     }
 
     /// Lets the node check the object of its archive that holds an entry.

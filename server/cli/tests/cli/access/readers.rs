@@ -235,7 +235,7 @@ fn is_in(path: &Path, wanted: &str) -> bool {
 fn restore(node: &mut Node, dir: &Path) {
     let [place, keys] = ["backup", "keys"].map(|name| dir.join(name).display().to_string());
     let keys = if has_keys(node) { format!(" --keys {keys}") } else { String::new() };
-    at(&node.process, &format!("backup create {place}{keys}"));
+    at(&node.process, &format!("backup create --new {place}{keys}"));
     destroy(&mut node.process);
     node.config.node = 2;
     node.config.nodes[0].id = 2;

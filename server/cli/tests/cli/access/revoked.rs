@@ -34,7 +34,7 @@ async fn a_restore_to_an_earlier_time_keeps_users_out_from_its_first_answer_on()
     let good_ms = eu.root().append("order-1", event("Placed")).await.unwrap().stamp.unix_ms();
     while eu.root().append("order-2", event("Bad")).await.unwrap().stamp.unix_ms() == good_ms {}
     lock_out(&eu).await;
-    eu.done(&format!("backup create {place} --config {config}"));
+    eu.done(&format!("backup create --new {place} --config {config}"));
     destroy(&mut eu.process);
 
     let said = eu.done(&format!(
@@ -92,7 +92,7 @@ async fn an_import_after_a_restore_repeats_what_took_access_away() {
         ["backup", "saved.ndjson"].map(|name| dir.path().join(name).display().to_string());
     let config = eu.process.config();
     add_users(&eu).await;
-    eu.done(&format!("backup create {place} --config {config}"));
+    eu.done(&format!("backup create --new {place} --config {config}"));
     lock_out(&eu).await;
     eu.user("admin", &["administer"]).await;
     eu.done(&format!("export {file} --user admin"));

@@ -255,7 +255,7 @@ async fn a_backup_after_giving_up_can_be_restored() {
     assert!(!events.contains("first-1") && events.contains("newest-1"));
     let updated = client("eu", &eu).update("first-1", |_| vec![event("Noted")]).await;
     assert_eq!(updated.unwrap().unwrap().revision_of("first-1"), Some(120));
-    at(&eu, &format!("backup create {}", backup.display()));
+    at(&eu, &format!("backup create --new {}", backup.display()));
     destroy(&mut eu);
     at(&eu, &format!("restore {} --as installation", backup.display()));
     eu.start();

@@ -367,7 +367,9 @@ async fn shards_are_archived_replaced_backed_up_and_restored() {
     nodes[2].spawn(crate::anabranch::<&str>([]));
     eventually("the node is back", || has_snapshots(&nodes[2]) && counts(&nodes[2]) == Ok(240));
 
-    eventually("it is copied", || try_at(&nodes[0], &format!("backup create {backup}")).is_ok());
+    eventually("it is copied", || {
+        try_at(&nodes[0], &format!("backup create --new {backup}")).is_ok()
+    });
     nodes.iter_mut().for_each(destroy);
     std::fs::remove_dir_all(dir.path().join("archive/eu")).unwrap();
     at(&nodes[0], &format!("restore {backup} --as installation"));

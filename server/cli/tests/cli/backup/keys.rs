@@ -29,7 +29,7 @@ fn with_old_keys() -> (TempDir, Region, String, String) {
 #[test]
 fn subjects_without_keys_are_named_before_and_after_a_restore() {
     let (_dir, mut eu, place, keys) = with_old_keys();
-    at(&eu, &format!("backup create {place}"));
+    at(&eu, &format!("backup create --new {place} --without-keys"));
     let said = at(&eu, &format!("backup verify {place}"));
     assert!(!said.contains("whole") && said.trim().ends_with(": p42, p43"), "{said}");
     refused(&eu, &format!("backup verify {place} --keys {keys}"), "cannot be read: p43");
@@ -55,7 +55,7 @@ fn subjects_without_keys_are_named_before_and_after_a_restore() {
 async fn subjects_without_keys_are_named_if_their_events_are_in_a_snapshot() {
     let (_dir, mut eu, place, _) = with_old_keys();
     purged::purge(&mut eu).await;
-    at(&eu, &format!("backup create {place}"));
+    at(&eu, &format!("backup create --new {place} --without-keys"));
     destroy(&mut eu);
     renumber(&eu, 2);
     assert!(at(&eu, &format!("restore {place} --as installation")).contains(": p42, p43\n"));
@@ -66,8 +66,8 @@ async fn subjects_without_keys_are_named_if_their_events_are_in_a_snapshot() {
 #[test]
 fn one_command_saves_events_and_keys_and_one_restores_them() {
     let (_dir, mut eu, place, keys) = with_old_keys();
-    refused(&eu, &format!("backup create {place} --keys {place}/keys"), "outside the backup");
-    at(&eu, &format!("backup create {place} --keys {keys}"));
+    refused(&eu, &format!("backup create --new {place} --keys {place}/keys"), "outside the backup");
+    at(&eu, &format!("backup create --new {place} --keys {keys}"));
     assert!(at(&eu, &format!("backup verify {place} --keys {keys}")).starts_with("whole"));
     destroy(&mut eu);
     renumber(&eu, 2);
@@ -83,7 +83,7 @@ async fn keys_in_several_parts_are_restored_and_a_missing_part_is_named() {
     (0..8).for_each(|nth| {
         drop(at(&eu, &format!(r#"append p-{nth} Named --subject q{nth} --data 7"#)))
     });
-    at(&eu, &format!("backup create {place}"));
+    at(&eu, &format!("backup create --new {place} --without-keys"));
     eu.stop();
     let (disk, master) = (RealStorage.disk(&eu.data()), [0xab; 32].into());
     let own = Keys::open(disk, FILE.as_ref(), master, Arc::new(OsSeeds), Sizes::TINY).unwrap();
@@ -108,4 +108,23 @@ async fn keys_in_several_parts_are_restored_and_a_missing_part_is_named() {
     eu.start();
     assert!(at(&eu, "read --all").contains("Lovelace"));
     assert!(!at(&eu, "status").contains("lacks keys"));
+}
+
+#[test]
+fn a_backup_that_leaves_out_the_keys_is_refused() {
+    let (dir, eu, place, keys) = with_old_keys();
+    let create = format!("backup create {place}");
+    refused(&eu, &format!("{create} --new"), "Save them with --keys");
+    let with_key = fs::read_to_string(eu.config()).unwrap();
+    edit_config(&eu, |config| config.replace("master-key-command", "# master-key-command"));
+    refused(&eu, &format!("{create} --new"), "Save them with --keys");
+    assert!(!Path::new(&place).exists());
+
+    edit_config(&eu, |_| with_key);
+    at(&eu, &format!("{create} --new --keys {keys}"));
+    refused(&eu, &create, "Save them with --keys");
+    let unmounted = dir.path().join("unmounted");
+    refused(&eu, &format!("{create} --keys {}", unmounted.display()), "is it mounted?");
+    assert!(!unmounted.exists());
+    at(&eu, &format!("{create} --keys {keys}"));
 }

@@ -31,7 +31,7 @@ pub async fn purge(eu: &mut Region) {
 async fn a_backup_that_has_missed_purged_entries_restores_the_times_before_and_after_them() {
     let (dir, mut eu) = one_region();
     let place = place_in(dir.path());
-    let create = format!("backup create {place}");
+    let create = format!("backup create --new {place}");
     let restore = format!("restore {place} --as installation");
     let writer = client("eu", &eu);
     let early_ms = writer.append("cart-1", event("Early")).await.unwrap().stamp.unix_ms();
@@ -42,7 +42,7 @@ async fn a_backup_that_has_missed_purged_entries_restores_the_times_before_and_a
     purge(&mut eu).await;
     let mut second = second_node(dir.path(), &eu);
     refused(&second, &format!("restore {place} --as node"), "back it up again");
-    let created = run(["backup", "create", &place, "--config", &eu.config()]);
+    let created = run(["backup", "create", "--new", &place, "--config", &eu.config()]);
     assert!(
         String::from_utf8_lossy(&created.stderr).contains("began with a snapshot"),
         "{created:?}"

@@ -37,7 +37,7 @@ async fn long_mark(name: &str, region: &Region) -> u64 {
 
 fn back_up(region: &Region, dir: &tempfile::TempDir) -> String {
     let place = dir.path().join("backup").display().to_string();
-    at(region, &format!("backup create {place}"));
+    at(region, &format!("backup create --new {place}"));
     place
 }
 
