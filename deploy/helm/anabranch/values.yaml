@@ -113,7 +113,7 @@ webhooks: {}
 #     # Secret with url. With access control, it also has tls.crt and tls.key of a user who may read the category.
 #     secret: budget-database
 #     category: budget   # Default: the name.
-#     databaseCa: false  # True if the secret has the database's CA as database-ca.crt.
+#     databaseCa: false  # True if the secret has the database's CA as database-ca.crt. TLS is then required.
 #     replicas: 1
 #     resources: {}
 tables: {}

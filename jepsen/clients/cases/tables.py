@@ -24,6 +24,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from cluster import BINARY, SOON, Regions, eventually
+from database_tls import check_tls
 from projection_troubles import check_troubles
 
 HERE = Path(__file__).resolve().parent
@@ -76,8 +77,9 @@ class Database:
         initdb = ["-U", "shop", "--auth-local=trust", "--auth-host=scram-sha-256", "--pwfile=password", "-E", "UTF8"]
         subprocess.check_output([*self.as_user, POSTGRES / "initdb", *initdb, "--no-sync", "--no-locale", "data"], cwd=folder)
 
-    def start(self):
-        tls = ["--ssl=on", "--ssl_cert_file=../eu.pem", "--ssl_key_file=../eu-key.pem"]
+    def start(self, name: str | None = "eu", *more: str) -> None:
+        """Serves with the certificate of this name, or without TLS."""
+        tls = ["--ssl=on", f"--ssl_cert_file=../{name}.pem", f"--ssl_key_file=../{name}-key.pem", *more] if name else []
         settings = ["--listen_addresses=localhost", f"--port={self.port}", "--fsync=off", "--log_min_messages=panic", *tls]
         command = [*self.as_user, POSTGRES / "postgres", "-D", "data", "-k", self.folder, *settings]
         self.server = subprocess.Popen(command, cwd=self.folder)
@@ -157,6 +159,7 @@ class Drill:
         first.terminate()
         assert first.wait(SOON) == 0
         self.refusals()
+        check_tls(database, self.environment("eu"))
         regions = [store.url("eu"), store.url("us")]
         self.start([sys.executable, HERE / "budgets.py", *regions], self.environment("eu"))
         shutil.copy(HERE / "budgets.mjs", project)

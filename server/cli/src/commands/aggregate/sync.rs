@@ -1,7 +1,10 @@
 //! `anabranch aggregate sync`.
 
+mod address;
 mod database;
 mod table;
+mod tls;
+mod verifier;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,8 +37,8 @@ pub struct Args {
     /// Address of the database, such as postgres://user:password@host/shop
     #[arg(long, env = "DATABASE_URL", hide_env_values = true, value_name = "URL")]
     database: String,
-    /// Certificate of the CA that signed the database's certificate (PEM file). The default is the system's root
-    /// certificates
+    /// Require TLS, and trust this certificate of the database or of its CA (PEM file), or `system` for the system's
+    /// root certificates
     #[arg(long, env = "PGSSLROOTCERT", value_name = "FILE")]
     database_ca: Option<PathBuf>,
     /// Name of the table, of small letters, digits and '_'. The default is the name of the category
@@ -63,6 +66,7 @@ pub async fn run(args: Args) -> Result<Exit> {
             _ => {}
         }
         let first = database.connect().await.map_err(database::explain)?;
+        first.check_encoding().await?;
         println!(
             "{}",
             clean(&format!("copying the aggregates of {} to the table {name}", args.category))

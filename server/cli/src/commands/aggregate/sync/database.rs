@@ -4,19 +4,17 @@ use std::error::Error as _;
 use std::path::Path;
 use std::time::Duration;
 
-use anabranch_client::system_roots;
-use anyhow::{Context, Result, anyhow, ensure};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use anyhow::{Result, anyhow, ensure};
+use rustls::CertificateError;
 use tokio::time::timeout;
-use tokio_postgres::config::{Host, TargetSessionAttrs};
+use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, Error, Row};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::commands::WrongUsage;
+use super::address::Address;
+use super::tls;
 
 /// Time after which a silent server counts as gone.
 const SILENT_AFTER: Duration = Duration::from_secs(10);
@@ -57,6 +55,17 @@ impl Connection {
     pub(super) async fn run(&self, sql: &str) -> Result<(), DatabaseError> {
         within(self.limit, self.client.batch_execute(sql)).await
     }
+
+    /// Checks that the database can store every name and value. `SQL_ASCII` stores any bytes.
+    pub(super) async fn check_encoding(&self) -> Result<()> {
+        let rows = self.query("SELECT current_setting('server_encoding')", &[]).await;
+        let encoding: String = rows.map_err(explain)?[0].try_get(0)?;
+        ensure!(
+            ["UTF8", "SQL_ASCII"].contains(&encoding.as_str()),
+            "the database has the encoding {encoding}, which lacks most characters; create one with ENCODING 'UTF8'"
+        );
+        Ok(())
+    }
 }
 
 async fn within<T>(
@@ -68,20 +77,13 @@ async fn within<T>(
 
 impl Database {
     pub(super) fn new(url: &str, ca: Option<&Path>) -> Result<Self> {
-        // The certificate is always verified, so these modes are the same here.
-        let url = url.replace("sslmode=verify-full", "sslmode=require");
-        let config: Config = url.parse().map_err(|error: Error| {
-            let cause = error.source().map(|cause| format!(" ({cause})")).unwrap_or_default();
-            WrongUsage(format!(
-                "--database is not an address such as postgres://user@host/shop{cause}"
-            ))
-        })?;
-        let tls =
-            ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-                .with_safe_default_protocol_versions()?
-                .with_root_certificates(roots(ca)?)
-                .with_no_client_auth();
-        Ok(Self { config, tls: MakeRustlsConnect::new(tls) })
+        let mut address = Address::parse(url)?;
+        let tls = MakeRustlsConnect::new(tls::configure(&mut address, ca)?);
+        let mut config = address.config;
+        if let (None, Some(password)) = (config.get_password(), tls::variable("PGPASSWORD")) {
+            config.password(password);
+        }
+        Ok(Self { config, tls })
     }
 
     /// Logs in at the first host that is the primary. The driver's own time limit covers only the handshake of TCP.
@@ -106,12 +108,17 @@ impl Database {
 /// Returns the settings with only one of their hosts.
 fn at_host(all: &Config, nth: usize) -> Config {
     let mut one = Config::new();
-    match all.get_hosts().get(nth) {
-        Some(Host::Tcp(name)) => _ = one.host(name),
-        Some(Host::Unix(path)) => _ = one.host_path(path),
-        None => {}
+    let address = all.get_hostaddrs().get(nth);
+    one.ssl_mode(all.get_ssl_mode());
+    match (all.get_hosts().get(nth), address) {
+        (Some(Host::Tcp(name)), _) => _ = one.host(name),
+        // TLS needs a name.
+        (_, Some(address)) => _ = one.host(address.to_string()),
+        // As for libpq, a socket of this machine needs no TLS.
+        (Some(Host::Unix(path)), None) => _ = one.host_path(path).ssl_mode(SslMode::Disable),
+        (None, None) => {}
     }
-    all.get_hostaddrs().get(nth).map(|address| one.hostaddr(*address));
+    address.map(|address| one.hostaddr(*address));
     all.get_ports().get(nth).or(all.get_ports().first()).map(|port| one.port(*port));
     all.get_user().map(|user| one.user(user));
     all.get_password().map(|password| one.password(password));
@@ -120,7 +127,6 @@ fn at_host(all: &Config, nth: usize) -> Config {
     all.get_keepalives_interval().map(|interval| one.keepalives_interval(interval));
     all.get_keepalives_retries().map(|retries| one.keepalives_retries(retries));
     one.application_name(all.get_application_name().unwrap_or("anabranch"))
-        .ssl_mode(all.get_ssl_mode())
         .ssl_negotiation(all.get_ssl_negotiation())
         .channel_binding(all.get_channel_binding())
         .keepalives(all.get_keepalives())
@@ -128,19 +134,6 @@ fn at_host(all: &Config, nth: usize) -> Config {
         .tcp_user_timeout(all.get_tcp_user_timeout().copied().unwrap_or(SILENT_AFTER))
         .target_session_attrs(TargetSessionAttrs::ReadWrite);
     one
-}
-
-fn roots(ca: Option<&Path>) -> Result<RootCertStore> {
-    let Some(file) = ca else { return Ok(RootCertStore { roots: system_roots().to_vec() }) };
-    let pem = crate::input::read(file)?;
-    let certificates =
-        CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(
-        certificates.with_context(|| format!("read {}", file.display()))?,
-    );
-    ensure!(!roots.is_empty(), "{} has no certificate in PEM format", file.display());
-    Ok(roots)
 }
 
 /// Returns true if a new connection may succeed: the server is away, busy or no longer the primary, or the table was dropped.
@@ -176,11 +169,25 @@ pub(super) fn explain(error: DatabaseError) -> anyhow::Error {
     }
     let cause = error.source().and_then(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref());
     match cause.and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
-        Some(tls @ rustls::Error::InvalidCertificate(_)) => {
-            anyhow!(
-                "PostgreSQL: {tls}; name its CA with --database-ca, or add sslmode=disable to the address"
-            )
+        Some(tls @ rustls::Error::InvalidCertificate(problem)) => {
+            anyhow!("PostgreSQL: {tls}; {}", remedy(problem))
         }
         _ => anyhow!(error).context("PostgreSQL"),
+    }
+}
+
+fn remedy(problem: &CertificateError) -> &'static str {
+    use CertificateError::{
+        Expired, ExpiredContext, NotValidForName, NotValidForNameContext, NotValidYet,
+        NotValidYetContext,
+    };
+    match problem {
+        NotValidForName | NotValidForNameContext { .. } => {
+            "connect by a name that the certificate has, or set sslmode=verify-ca with a private CA"
+        }
+        Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => {
+            "renew the certificate, or correct the clock"
+        }
+        _ => "give --database-ca a file with that certificate, or with the one that has signed it",
     }
 }
