@@ -12,6 +12,7 @@ mod drain;
 mod error;
 mod recover;
 mod restore;
+mod rotation;
 mod salvage;
 mod stopped;
 
@@ -27,7 +28,7 @@ use anabranch_gossip::{
     Callers, Gossip, GossipConfig, LiveTls, ReadOn, Served, Source, Tuning, WallClock,
 };
 use anabranch_log::LogOptions;
-use anabranch_log::archive::ArchiveOptions;
+use anabranch_log::archive::{ArchiveOptions, DiskKeys};
 use anabranch_log::derived::{FileCheckpoints, Opened};
 use futures_util::future::{BoxFuture, try_join_all};
 use parking_lot::Mutex;
@@ -209,7 +210,8 @@ impl Node {
         let known = gossip_known.clone();
         let parts = parts(&config, &environment, &identity, &tls, at_rest.as_ref(), known).await?;
         let states = Arc::clone(&parts.states);
-        let shards = open_shards(&config, &folder, parts).await?;
+        let keyring = at_rest.as_ref().map(|at_rest| at_rest.keyring());
+        let shards = open_shards(&config, &folder, parts, keyring.clone()).await?;
         let gateway = Gateway::new(gateway::Parts {
             identity: Arc::clone(&identity),
             shards: shards.clone(),
@@ -328,12 +330,12 @@ impl Node {
         tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(recording));
         tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(gateway.keep_door()));
         if let Some((at_rest, source)) = at_rest.zip(node.inner.config.disk_key.clone()) {
-            tokio::spawn(
-                node.inner.ended.clone().run_until_cancelled_owned(at_rest.follow(source)),
-            );
+            let places = rotation::Places::of(&node, &environment, at_rest.keyring());
+            let following = at_rest.follow(source, move || places.clone().link());
+            tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(following));
         }
         node.bootstrap();
-        node.schedule_backups(&environment);
+        node.schedule_backups(&environment, keyring);
         let region = node.inner.config.region();
         let id = node.inner.config.node();
         tracing::info!(%region, node = %id, "the node has started and accepts requests");
@@ -544,18 +546,20 @@ async fn parts(
 fn open_archive(
     config: &ValidConfig,
     storage: &dyn Storage,
+    keys: Option<Arc<dyn DiskKeys>>,
 ) -> std::io::Result<Option<ArchiveOptions>> {
     let Some(archive) = &config.archive else { return Ok(None) };
     let store = storage.archive(&archive.to)?;
-    Ok(Some(ArchiveOptions { store, cache_bytes: archive.cache_size.0 }))
+    Ok(Some(ArchiveOptions { store, cache_bytes: archive.cache_size.0, keys }))
 }
 
 async fn open_shards(
     config: &ValidConfig,
     folder: &DataFolder,
     parts: ShardParts,
+    keyring: Option<Arc<dyn DiskKeys>>,
 ) -> Result<BTreeMap<ShardId, Shard>, StartError> {
-    let archive = open_archive(config, &*parts.storage).map_err(StartError::Archive)?;
+    let archive = open_archive(config, &*parts.storage, keyring).map_err(StartError::Archive)?;
     let mut shards = BTreeMap::new();
     for id in (0..config.shards).map(ShardId) {
         // `check_life` reports a record that cannot be read.
@@ -627,6 +631,7 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         members: config.members(),
         is_guest: config.is_guest,
         has_backup: config.backup.is_some(),
+        has_disk_key: config.disk_key.is_some(),
         shards: config.shards,
         timings: config.timings,
         drift_max: config.drift_max,

@@ -14,7 +14,7 @@ use crate::world::seeds;
 pub enum Feature {
     /// Clients use TLS and log in. A hostile user tries what she may not do.
     Access,
-    /// Nodes encrypt their disks. Each start brings a new key.
+    /// Nodes encrypt their disks. Each start rotates the key.
     Encryption,
     /// Clients delete and truncate streams, and set retention policies.
     Deletion,

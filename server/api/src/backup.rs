@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
+use anabranch_core::Region;
 use anabranch_engine::shard::{GiveUpError, Shard};
 use anabranch_log::archive::ManifestId;
 use anabranch_log::{Record, RecordKind};
@@ -59,6 +60,8 @@ impl Backup for Operator {
             manifest: manifest.map_or(0, |id| id.number),
             has_pointers: store.has_pointers(),
             has_master_key: shard.state().keys().is_some(),
+            has_disk_key: shard.has_disk_key(),
+            may_encrypt: shard.state().region(Region::has_safe_defaults),
             purged: shard.first_index() - 1,
             incarnation: life.to_be_bytes().to_vec().into(),
         }))

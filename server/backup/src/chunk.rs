@@ -21,7 +21,7 @@ const FINALIZE: u8 = 4;
 pub struct Chunk {
     /// Indexes of its entries.
     pub entries: Range<u64>,
-    /// Size of its file.
+    /// Size of its file, without encryption.
     pub bytes: u64,
     pub(crate) hash: blake3::Hash,
     /// Present if its file is among the [parts](crate::parts).

@@ -22,6 +22,8 @@ pub trait Source {
     fn owner(&self) -> &Owner;
     /// Returns the present incarnation of the region.
     fn life(&self) -> Incarnation;
+    /// Returns true if no release is in use that cannot restore an encrypted backup.
+    fn may_encrypt(&self) -> bool;
     /// Returns the first entry that is not purged.
     fn first(&self) -> u64;
     /// Begins to read a snapshot, which covers at least the purged entries.
@@ -62,7 +64,7 @@ pub struct Copied {
 /// Begins with a snapshot if the log has purged entries that the backup lacks.
 ///
 /// # Errors
-/// Those of [`check_continues`], before anything is written. After other errors the backup may have grown.
+/// [`Error::Locked`] and those of [`check_continues`], before anything is written. After other errors the backup may have grown.
 pub async fn copy(source: &impl Source, place: &Place) -> Result<Copied, Error> {
     let mut saved = place.manifest_file().await?;
     let mut manifest = match saved.clone() {
@@ -70,23 +72,26 @@ pub async fn copy(source: &impl Source, place: &Place) -> Result<Copied, Error> 
         None => Manifest::new(source.owner().clone()),
     };
     let mut chunks_before = manifest.chunks.len();
-    match check_continues(source, &manifest).await {
+    let is_outdated = match check_continues(source, &manifest).await {
         Err(Error::Outdated) if planted::is(Bug::BackupEndsAtPurge) && saved.is_some() => {
             return Ok(Copied { bytes: 0, chunks_before, manifest });
         }
-        Err(Error::Outdated) => {
-            chunks_before = 0;
-            manifest = place.put_snapshot(source, saved.clone()).await?;
-            save(place, &mut saved, &mut manifest, 0).await?;
-        }
-        checked => checked?,
+        Err(Error::Outdated) => true,
+        checked => checked.map(|()| false)?,
+    };
+    let place = &place.continuing(&manifest, source.may_encrypt()).await?;
+    if is_outdated {
+        chunks_before = 0;
+        manifest = place.put_snapshot(source, saved.clone()).await?;
+        save(place, &mut saved, &mut manifest, 0).await?;
     }
     let mut chunks_saved = manifest.chunks.len();
     let mut next = fetch(source, manifest.end()).await?;
     while let Some(records) = next {
         let (chunk, bytes) = Chunk::encode(&records);
         ((), next) =
-            try_join(place.put(&chunk.file(), bytes), fetch(source, chunk.entries.end)).await?;
+            try_join(place.put_chunk(&chunk.file(), bytes), fetch(source, chunk.entries.end))
+                .await?;
         manifest.push(chunk, &records);
         let due = chunks_saved + SAVE_EVERY + manifest.unpaged().len() / LISTED_FOR_ONE;
         if next.is_none() || manifest.chunks.len() >= due {

@@ -39,6 +39,9 @@ pub enum Error {
         /// Path of the file within the backup.
         file: String,
     },
+    /// The backup is encrypted with another key.
+    #[error("the backup is encrypted")]
+    Locked(#[from] anabranch_log::archive::MissingKey),
     /// A file was not written, because its reader would refuse it.
     #[error("file {file} would have {bytes} bytes, but only {bytes_max} can be read again")]
     TooLarge {

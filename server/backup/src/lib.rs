@@ -5,6 +5,7 @@
 //! pages/<hash>.page                    older parts of that list, if it is very long; never changed
 //! chunks/<first entry>-<hash>.chunk    committed Raft entries, or a part of a snapshot; never changed
 //! earlier/<hash>.manifest              a manifest from before a snapshot; never changed
+//! disk-keys/<id>-under-<id>            an earlier disk key, wrapped by a later one; beside the generations of a schedule
 //! ```
 //!
 //! Every prefix of a log is a state that the region has had. The manifest is written after the chunks that it
@@ -16,6 +17,7 @@
 mod archive;
 mod chunk;
 mod copy;
+mod encryption;
 mod error;
 mod generation;
 mod life;

@@ -5,6 +5,7 @@ use std::fmt;
 use anabranch_core::codec::{Put, Reader};
 use anabranch_core::{Command, DecodeError, RegionName, Stamp};
 use anabranch_log::Record;
+use anabranch_log::archive::KeyId;
 use bytes::Bytes;
 
 use crate::Error;
@@ -21,6 +22,8 @@ const PAGED: u8 = 2;
 const FROM_SNAPSHOT: u8 = 3;
 /// Version of a manifest whose snapshot has shared files.
 const WITH_PARTS: u8 = 4;
+/// Stands before the id of a disk key, which one of the other versions follows.
+const ENCRYPTED: u8 = 5;
 /// Stands in the place of a chunk's end, before the name of a shared file.
 const SHARED: u64 = 0;
 
@@ -84,6 +87,8 @@ pub struct Manifest {
     /// Hashes of the pages that list the first chunks.
     pub(crate) pages: Vec<blake3::Hash>,
     pub(crate) snapshot: Option<Snapshot>,
+    /// Disk key of the newest chunks. With the links, it opens all of them.
+    pub(crate) key: Option<KeyId>,
 }
 
 impl Manifest {
@@ -95,6 +100,7 @@ impl Manifest {
             anchors: Default::default(),
             pages: Vec::new(),
             snapshot: None,
+            key: None,
         }
     }
 
@@ -171,7 +177,8 @@ impl Manifest {
             None if self.pages.is_empty() => VERSION,
             None => PAGED,
         };
-        let mut out = vec![version];
+        let mut out = self.key.map(|key| [&[ENCRYPTED][..], &key.0].concat()).unwrap_or_default();
+        out.put_byte(version);
         out.put_slice_with_len(self.owner.cluster.as_bytes());
         self.owner.region.encode(&mut out);
         out.put_u64(self.newest.0);
@@ -196,11 +203,14 @@ impl Manifest {
         if blake3::hash(&file) != *hash {
             return Err(Error::Damaged { file: FILE.to_owned() });
         }
+        let key = file.strip_prefix(&[ENCRYPTED]).and_then(<[u8]>::first_chunk).copied().map(KeyId);
+        let file = file.slice(key.map_or(0, |key| 1 + key.0.len())..);
         let version = file.first().map_or(VERSION, |byte| (*byte).clamp(VERSION, WITH_PARTS));
         let mut reader = Reader::new(file);
         expect(&mut reader, "version of the manifest", version.into())?;
         let cluster = reader.text("cluster")?.to_string();
         let mut manifest = Self::new(Owner { cluster, region: RegionName::decode(&mut reader)? });
+        manifest.key = key;
         manifest.newest = Stamp(reader.u64("newest stamp")?);
         for anchor in &mut manifest.anchors {
             *anchor = Anchor::decode(&mut reader)?;

@@ -64,10 +64,15 @@ impl Place {
 
     /// Returns the claims in a region's part of an address. Does not wait long.
     pub async fn claims_briefly(address: &str, region: &str) -> Result<Vec<Bytes>, Error> {
+        Self::open_briefly(address)?.child(region).claims().await
+    }
+
+    /// Returns the claims in this place.
+    pub async fn claims(&self) -> Result<Vec<Bytes>, Error> {
         const BYTES_MAX: u64 = 64 * 1024;
-        let (place, mut claims) = (Self::open_briefly(address)?.child(region), Vec::new());
-        for file in place.files().await?.iter().filter(|file| Claim::life_of(file).is_some()) {
-            claims.push(place.get(file, BYTES_MAX).await?);
+        let mut claims = Vec::new();
+        for file in self.files().await?.iter().filter(|file| Claim::life_of(file).is_some()) {
+            claims.push(self.get(file, BYTES_MAX).await?);
         }
         Ok(claims)
     }

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use anabranch_log::archive::KeyId;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -94,18 +95,16 @@ impl Parts {
 
     async fn put_one(&self, Part { id, read }: Part) -> Result<(u128, Chunk), Error> {
         if let Some(file) = self.found.get(&id)
-            && let Some(chunk) = self.check(file).await.map(Some).or_else(unless_lost)?
+            && let Some((chunk, _, key)) = self.region.read_shared(file).await.map(Some).or_else(unless_lost)?
+            // A plain file would otherwise stay for as long as its part.
+            && (key.is_some() || self.region.writes_with.is_none())
         {
             return Ok((id, chunk));
         }
         let bytes = read.await?;
         let file = Shared { generation: self.generation, id }.file(&blake3::hash(&bytes));
-        self.region.put(&file, readable(&file, bytes, BYTES_MAX)?).await?;
-        Ok((id, self.check(&file).await?))
-    }
-
-    async fn check(&self, file: &str) -> Result<Chunk, Error> {
-        Ok(self.region.read_shared(file).await?.0)
+        self.region.put_chunk(&file, readable(&file, bytes, BYTES_MAX)?).await?;
+        Ok((id, self.region.read_shared(&file).await?.0))
     }
 }
 
@@ -143,7 +142,7 @@ impl Copies {
     pub async fn read(&self, id: u128) -> Result<Option<Bytes>, Error> {
         for file in self.files.get(&id).into_iter().flatten() {
             let read = self.region.read_shared(file).await;
-            if let Some((_, bytes)) = read.map(Some).or_else(unless_lost)? {
+            if let Some((_, bytes, _)) = read.map(Some).or_else(unless_lost)? {
                 return Ok(Some(bytes));
             }
         }
@@ -153,13 +152,13 @@ impl Copies {
 
 impl Place {
     /// Reads a shared file, and compares it with the hash in its name.
-    async fn read_shared(&self, file: &str) -> Result<(Chunk, Bytes), Error> {
-        let bytes = self.get(file, BYTES_MAX).await?;
+    async fn read_shared(&self, file: &str) -> Result<(Chunk, Bytes, Option<KeyId>), Error> {
+        let (bytes, key) = self.get_chunk(file, BYTES_MAX).await?;
         let chunk = Chunk { shared: Shared::of(file), ..Chunk::of(0..0, &bytes) };
         if chunk.file() != file {
             return Err(Error::Damaged { file: file.to_owned() });
         }
-        Ok((chunk, bytes))
+        Ok((chunk, bytes, key))
     }
 
     /// Returns the place that has the file of a chunk.

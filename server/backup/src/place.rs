@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_log::Record;
+use anabranch_log::archive::{DiskKeys, KeyId};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use object_store::aws::AmazonS3Builder;
@@ -45,6 +46,9 @@ pub struct Place {
     /// Root of the store, if it is a folder.
     pub(crate) folder: Option<PathBuf>,
     pub(crate) patience: Duration,
+    pub(crate) keys: Option<Arc<dyn DiskKeys>>,
+    /// Key of new chunks, during a copy that encrypts.
+    pub(crate) writes_with: Option<KeyId>,
 }
 
 impl Place {
@@ -74,6 +78,8 @@ impl Place {
                 prefix: String::new(),
                 folder: Some(folder),
                 patience,
+                keys: None,
+                writes_with: None,
             });
         };
         // This fails only if a provider is installed already.
@@ -105,6 +111,8 @@ impl Place {
             paged: Some(paged),
             prefix: prefix.to_owned(),
             folder: None,
+            keys: None,
+            writes_with: None,
             patience,
         })
     }
@@ -123,6 +131,8 @@ impl Place {
             paged: None,
             prefix: String::new(),
             folder: None,
+            keys: None,
+            writes_with: None,
             patience: PATIENCE,
         }
     }
@@ -143,7 +153,8 @@ impl Place {
             Some((folder.parent()?.to_str()?.to_owned(), folder.file_name()?.to_str()?.to_owned()))
         };
         let (above, name) = self.folder.as_ref().and_then(split).ok_or(Error::NoGeneration)?;
-        Ok((Self::open(&above)?, name))
+        let above = Self::open(&above)?;
+        Ok((Self { keys: self.keys.clone(), writes_with: self.writes_with, ..above }, name))
     }
 
     /// Returns the place of a shard's backup. Those of further shards are inside that of the first one.
@@ -205,6 +216,7 @@ impl Place {
         manifest: &mut Manifest,
         first_new: usize,
     ) -> Result<Bytes, Error> {
+        manifest.key = self.writes_with.or(manifest.key);
         let pages_before = manifest.pages.len();
         if pages_before > 0 || manifest.encode().len() as u64 > MANIFEST_BYTES_MAX {
             self.put_pages(manifest).await?;
@@ -241,7 +253,7 @@ impl Place {
 
     pub(crate) async fn read_chunk(&self, chunk: &Chunk) -> Result<Bytes, Error> {
         let file = chunk.file();
-        let bytes = self.home_of(chunk)?.get(&file, chunk.bytes).await?;
+        let (bytes, _) = self.home_of(chunk)?.get_chunk(&file, chunk.bytes).await?;
         if blake3::hash(&bytes) != chunk.hash {
             return Err(Error::Damaged { file });
         }

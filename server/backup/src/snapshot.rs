@@ -87,7 +87,7 @@ impl Place {
             match piece {
                 Piece::Chunk(bytes) => {
                     let chunk = Chunk::of(entries, &bytes);
-                    self.put(&chunk.file(), bytes).await?;
+                    self.put_chunk(&chunk.file(), bytes).await?;
                     manifest.chunks.push(chunk);
                 }
                 Piece::Parts(parts) => {

@@ -1,5 +1,6 @@
 //! Tests with a log in memory, and a backup in a folder.
 
+mod encryption;
 mod listing;
 mod parts;
 
@@ -25,6 +26,7 @@ struct Log {
     unreadable_from: u64,
     life: u64,
     first: u64,
+    may_encrypt: bool,
     /// Ids of the parts in its archive, and of those that were read.
     archived: Vec<u128>,
     downloads: Arc<Mutex<Vec<u128>>>,
@@ -40,6 +42,7 @@ impl Log {
             unreadable_from: u64::MAX,
             life,
             first: 1,
+            may_encrypt: true,
             archived: Vec::new(),
             downloads: Arc::default(),
         };
@@ -92,6 +95,9 @@ impl Source for Log {
     }
     fn life(&self) -> Incarnation {
         Incarnation::of_guest(self.life)
+    }
+    fn may_encrypt(&self) -> bool {
+        self.may_encrypt
     }
     fn first(&self) -> u64 {
         self.first

@@ -8,6 +8,7 @@ use anabranch_backup::{Error, Manifest, Owner, Place, check_continues, command_i
 use anabranch_core::{Command, NodeId, Stamp};
 use anabranch_server::config::ValidConfig;
 use anabranch_server::identity::DataFolder;
+use anabranch_server::keys::at_rest::Keyring;
 use anabranch_server::node::{
     AfterRestore, Copied, Environment, Filled, Restore, RestoreError, Scope, TimerChoice,
 };
@@ -117,7 +118,8 @@ async fn restore_log(
     let Order { scope, address, keys, timers, .. } = order;
     let owner = Owner { cluster: config.cluster().to_owned(), region: config.region().clone() };
     let until_ms = order.until_ms.unwrap_or(u64::MAX);
-    let place = environment.storage.backups(address)?;
+    let place =
+        environment.storage.backups(address)?.with_keys(Keyring::read(config.disk_key()).await?);
     let backups = backups(&place, &config, &owner, order).await?;
     let clock = environment.clock.clone();
     DataFolder::clear_if_unused(&*environment.storage.disk(config.data_dir()))
@@ -205,6 +207,7 @@ async fn backups(
         let manifest =
             if shard == 0 { manifest? } else { manifest.context(format!("shard-{shard}"))? };
         manifest.check_owner(owner)?;
+        place.check_key(&manifest).await?;
         if let Some(region) = &order.running {
             check_may_join(region, config.node(), shard, &manifest).await?;
         }

@@ -180,6 +180,10 @@ impl ValidConfig {
     pub fn with_disk_keys(self, keys: Vec<Master>) -> Self {
         Self { disk_key: (!keys.is_empty()).then_some(MasterSource::Given(keys)), ..self }
     }
+    /// Returns the source of the disk key, if there is one.
+    pub fn disk_key(&self) -> Option<&MasterSource> {
+        self.disk_key.as_ref()
+    }
     /// Returns the number of shards of every region.
     pub fn shards(&self) -> u16 {
         self.shards

@@ -9,10 +9,12 @@ mod lost;
 mod search;
 mod source;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_backup::{Error, Generation, Place, Writer, copy};
 use anabranch_core::Incarnation;
+use anabranch_log::archive::DiskKeys;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{join_all, join3};
 use futures_util::{FutureExt, TryStreamExt};
@@ -40,9 +42,13 @@ struct Schedule {
 
 impl Node {
     /// Starts the schedule, if there is one.
-    pub(super) fn schedule_backups(&self, environment: &Environment) {
+    pub(super) fn schedule_backups(
+        &self,
+        environment: &Environment,
+        keyring: Option<Arc<dyn DiskKeys>>,
+    ) {
         let Some(settings) = self.config().backup.clone() else { return };
-        let sources = Sources::of(self, environment, settings.keys_to.clone());
+        let sources = Sources::of(self, environment, settings.keys_to.clone(), keyring);
         let shard = sources.shards[0].clone();
         *shard.state().backup() = BackupStatus {
             every: settings.every.0,
@@ -145,7 +151,7 @@ impl Schedule {
             );
         }
         if !leads {
-            return Ok(());
+            return self.check_key(&place, newest.map(|(generation, _)| generation)).await;
         }
         self.sources.catch_up().await?;
         let life = self.sources.life()?;
@@ -177,6 +183,14 @@ impl Schedule {
         let unfinished = all.last().filter(|last| last.life == life && last.whole.is_none());
         let next = unfinished.copied().unwrap_or(Generation { number, life, whole: None });
         self.begin(&place, &next, current.map(|(generation, _)| generation)).await
+    }
+
+    /// Checks that this node could continue the newest generation. Nodes may have been given different disk keys.
+    async fn check_key(&self, place: &Place, newest: Option<&Generation>) -> Result<()> {
+        let life = self.sources.life().ok().filter(|_| self.shard.has_disk_key());
+        let Some(current) = newest.filter(|it| Some(it.life) == life) else { return Ok(()) };
+        let backup = place.child(&current.name());
+        Ok(backup.check_key(&backup.manifest().await?).await?)
     }
 
     /// Makes a whole generation. That can take hours, so the current one is kept up to date meanwhile.

@@ -174,12 +174,14 @@ impl Restore {
         let folder = DataFolder::open(&config.data_dir, disk.clone(), &config.owner(), &*seeds)?;
         let mut claim =
             Claim { folder, disk: disk.clone(), archive: None, lives: Vec::new(), is_kept: false };
-        // A running region has its archive already, and only its leader writes there.
-        if scope != Scope::Node {
-            claim.archive = open_archive(&config, &*storage).map_err(RestoreError::Archive)?;
-        }
         let at_rest =
             AtRest::of_node(disk.clone(), config.disk_key.as_ref(), seeds.clone()).await?;
+        // A running region has its archive already, and only its leader writes there.
+        if scope != Scope::Node {
+            let keyring = at_rest.as_ref().map(|at_rest| at_rest.keyring());
+            claim.archive =
+                open_archive(&config, &*storage, keyring).map_err(RestoreError::Archive)?;
+        }
         let disk = at_rest.map_or(disk, |at_rest| at_rest.disk());
         let shard = ShardId(0);
         let log = open_log(&config, &*storage, &disk, shard, claim.archive.clone())?;

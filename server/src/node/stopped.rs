@@ -29,12 +29,14 @@ impl Stopped {
         let Environment { storage, seeds, .. } = environment;
         let folder = open_folder(config, environment).await?;
         let plain = storage.disk(&config.data_dir);
-        let at_rest = AtRest::of_node(plain.clone(), config.disk_key.as_ref(), seeds.clone()).await;
-        let disk = at_rest?.map_or(plain, |at_rest| at_rest.disk());
+        let at_rest =
+            AtRest::of_node(plain.clone(), config.disk_key.as_ref(), seeds.clone()).await?;
+        let keyring = at_rest.as_ref().map(|at_rest| at_rest.keyring());
+        let disk = at_rest.map_or(plain, |at_rest| at_rest.disk());
         Ok(Self {
             folder,
             disk,
-            archive: open_archive(config, &**storage).map_err(StartError::Archive)?,
+            archive: open_archive(config, &**storage, keyring).map_err(StartError::Archive)?,
         })
     }
 

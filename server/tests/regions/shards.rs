@@ -27,6 +27,7 @@ fn config(shard: ShardId, shards: u16) -> ShardConfig {
     ShardConfig {
         is_guest: false,
         has_backup: false,
+        has_disk_key: false,
         shard,
         dir: PathBuf::from(format!("shard-{shard}")),
         members: vec![eu()],

@@ -122,6 +122,7 @@ impl World {
         let config = ShardConfig {
             is_guest: false,
             has_backup: false,
+            has_disk_key: false,
             shard: SHARD,
             dir: PathBuf::from("shard-0"),
             members: self.names.clone(),

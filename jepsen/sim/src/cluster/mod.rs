@@ -25,7 +25,7 @@ use anyhow::Context;
 use parking_lot::Mutex;
 use turmoil::{Builder, Sim};
 
-pub use seat::{Certificates, Order, Seat};
+pub use seat::{Certificates, Order, Seat, keyring};
 pub use shape::{NodeAt, Shape, region_name};
 pub use sites::{SimSites, tls};
 

@@ -12,9 +12,11 @@ use anabranch_core::retention::Deleted;
 use anabranch_core::signing::Insecure;
 use anabranch_core::{Format, RegionName};
 use anabranch_history::checks::residency::marks::{Medium, Sightings};
+use anabranch_log::archive::DiskKeys;
 use anabranch_procedures::restore::{self, SavedKeys};
 use anabranch_server::config::ValidConfig;
 use anabranch_server::env::{Ed25519, Storage};
+use anabranch_server::keys::at_rest::Keyring;
 use anabranch_server::keys::{FILE, Master, Sizes};
 use anabranch_server::node::{Environment, Node, Scope, Survivor, TimerChoice};
 use anabranch_server::regions::Goal;
@@ -361,9 +363,8 @@ impl Seat {
             let is_tiny = self.is_cramped || self.seed.is_multiple_of(2);
             config = config.with_key_sizes(if is_tiny { Sizes::TINY } else { Sizes::default() });
         }
-        let lives = (1..=sitting.lives).rev().filter(|_| self.encrypts);
-        let keys = lives.map(|life| <[u8; 32]>::from(blake3::hash(&life.to_le_bytes())).into());
-        Some((config.with_disk_keys(keys.collect()), sitting.lives))
+        let keys = if self.encrypts { disk_keys(sitting.lives) } else { Vec::new() };
+        Some((config.with_disk_keys(keys), sitting.lives))
     }
 
     fn end(&self, reason: String) {
@@ -410,6 +411,16 @@ impl Seat {
 pub(super) fn master_keys(life: u32) -> Master {
     let [first, second] = if life % 2 == 1 { [7, 8] } else { [8, 7] };
     Master::from([first; 32]).or([second; 32].into())
+}
+
+/// Returns the disk keys of a node's life. Each life rotates to the next one. All nodes have all keys, for their backups.
+fn disk_keys(life: u32) -> Vec<Master> {
+    (life..life + 3).map(|nth| [1 + (nth % 3) as u8; 32].into()).collect()
+}
+
+/// Returns the keys that open every backup.
+pub fn keyring() -> Arc<dyn DiskKeys> {
+    Arc::new(Keyring::new(&disk_keys(0)))
 }
 
 /// Files with the nodes' certificates. They are the same in every run, so that every run sends the same

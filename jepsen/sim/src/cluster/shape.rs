@@ -57,7 +57,7 @@ pub struct Shape {
     pub backs_up: bool,
     /// True if nodes have a master key, and clients forget subjects.
     pub forgets: bool,
-    /// True if nodes encrypt their disks. Each start brings a new key.
+    /// True if nodes encrypt their disks. Each start rotates the key.
     pub encrypts: bool,
     /// True if clients must log in.
     pub is_guarded: bool,

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::hosts::Stage;
 use super::workloads::{Program, Setup};
-use crate::cluster::{BACKUPS, Cluster, NodeAt, region_name};
+use crate::cluster::{BACKUPS, Cluster, NodeAt, keyring, region_name};
 
 /// Number of looks at a backup that is behind, and the pause between them.
 const LOOKS: u32 = 5;
@@ -32,7 +32,7 @@ pub(super) fn clients(setup: &Setup<'_>) -> Program {
         stages.wait_for(|stage| *stage == Stage::Read).await?;
         let Some(due) = shared.lock().frontiers.get(&home).cloned() else { return Ok(()) };
         let region = region_name(home);
-        let place = store.open(BACKUPS)?.child(&region);
+        let place = store.open(BACKUPS)?.child(&region).with_keys(Some(keyring()));
         let search = |bytes: &[u8]| {
             sightings.iter().for_each(|all| all.lock().search(&region, Medium::Backups, bytes));
         };

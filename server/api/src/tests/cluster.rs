@@ -120,6 +120,7 @@ impl Cluster {
         let config = ShardConfig {
             is_guest: false,
             has_backup: false,
+            has_disk_key: false,
             shard: SHARD,
             dir: PathBuf::from("shard-0"),
             members,

@@ -123,3 +123,12 @@ async fn a_generation_that_is_named_by_itself_finds_its_parts_as_recorded() {
     }
     assert_eq!(fs::read(recorded).unwrap(), written);
 }
+
+#[tokio::test]
+async fn the_first_generation_with_a_disk_key_copies_the_plain_parts_again() {
+    let mut schedule = Schedule::new();
+    schedule.make(1, &[1, 2]).await;
+    schedule.place = encryption::with_key(&schedule.place, 1);
+    assert_eq!(schedule.make(2, &[1, 2]).await, [1, 2]);
+    assert_eq!(schedule.make(3, &[1, 2, 3]).await, [3]);
+}

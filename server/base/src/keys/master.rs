@@ -5,11 +5,13 @@ use std::process::Stdio;
 use std::time::Duration;
 use std::{fmt, io};
 
+use anabranch_log::archive::KeyId;
+use ring::digest::{SHA256, digest};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 
 use super::KeyError;
-use crate::hex::from_hex;
+use crate::hex::{from_hex, to_hex};
 
 /// Longest wait for the file or the command.
 const READ_WITHIN: Duration = Duration::from_secs(30);
@@ -45,6 +47,7 @@ pub(super) enum Purpose {
     WrapDataKeys = 4,
     File = 5,
     State = 6,
+    Shared = 7,
 }
 
 impl Master {
@@ -52,6 +55,16 @@ impl Master {
     pub fn or(mut self, other: Self) -> Self {
         self.others.push(other);
         self
+    }
+
+    /// Returns the beginning of the SHA-256 of its digits, which an operator can compute too.
+    pub(super) fn id(&self) -> KeyId {
+        let hash = digest(&SHA256, to_hex(&self.key).as_bytes());
+        KeyId(*hash.as_ref().first_chunk().expect("a hash has 32 bytes"))
+    }
+
+    pub(super) fn secret(&self) -> &[u8; 32] {
+        &self.key
     }
 
     /// Returns true if both wrap with the same key.

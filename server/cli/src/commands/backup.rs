@@ -8,6 +8,7 @@ use anabranch_core::{Command as LogCommand, Stamp};
 use anabranch_log::RecordKind;
 use anabranch_server::config::Config;
 use anabranch_server::keys::FILE;
+use anabranch_server::keys::at_rest::Keyring;
 use anabranch_server::node::Environment;
 use anabranch_server::utc::utc;
 use anyhow::{Context, Result, ensure};
@@ -42,7 +43,7 @@ pub enum Command {
         /// Check that this file has the keys of all subjects in the backup
         #[arg(long, value_name = "FILE")]
         keys: Option<PathBuf>,
-        /// Configuration file that names the master key; only read with --keys, or without a place
+        /// Configuration file that names the disk key and the master key, if they are needed
         #[arg(
             long,
             short,
@@ -111,7 +112,10 @@ pub async fn run(command: Command) -> Result<Exit> {
                 None => scheduled(&Config::read(&config)?, keys)?,
             };
             let keys = saved_keys(keys.as_deref(), &config).await?;
-            verify_all(&Place::open(&place)?, keys.as_ref()).await?;
+            let config = config.exists().then(|| Config::read(&config)).transpose()?;
+            let disk_key = config.map(|config| config.disk_key()).transpose()?.flatten();
+            let place = Place::open(&place)?.with_keys(Keyring::read(disk_key.as_ref()).await?);
+            verify_all(&place, keys.as_ref()).await?;
         }
     }
     Ok(Exit::Done)
@@ -203,6 +207,12 @@ async fn create(args: &Create) -> Result<()> {
         "the region has a master key, and a backup does not contain the keys of subjects. Save them with --keys FILE, \
          or pass --without-keys if `anabranch keys save` or a schedule saves them"
     );
+    let keyring = Keyring::read(config.disk_key()?.as_ref()).await?;
+    ensure!(
+        keyring.is_some() || logs.iter().all(|it| !it.has_disk_key),
+        "the region has a disk key, so its backups are encrypted; set disk-key-file or disk-key-command in {}",
+        args.config.display()
+    );
     for log in logs {
         let RemoteLog { shard, unconfirmed, .. } = log;
         if args.from_node.is_some() && unconfirmed > 0 {
@@ -213,7 +223,7 @@ async fn create(args: &Create) -> Result<()> {
             );
         }
         ensure!(log.end() > 1, "the node has applied no entry of the log yet");
-        let place = Place::create(&args.place)?.of_shard(log.shard);
+        let place = Place::create(&args.place)?.with_keys(keyring.clone()).of_shard(log.shard);
         if log.shard == 0 && matches!(place.manifest_file().await, Ok(None)) {
             // A manifest beside the generations would hide them from a restore.
             ensure!(
@@ -324,6 +334,7 @@ fn read_chunks<'a>(
 /// Names every chunk that is missing or damaged, and every subject without its keys.
 async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<(Manifest, Needed)> {
     let manifest = place.manifest().await?;
+    place.check_key(&manifest).await?;
     let (mut bad, mut all) = (0, 0);
     let needed = Needed::default();
     let mut next = Some(manifest.clone());

@@ -1,5 +1,6 @@
 //! Old segments in a folder that stands for an object store, with a real process.
 
+mod encrypted;
 mod lost;
 mod shared;
 

@@ -188,6 +188,10 @@ impl Shard {
     pub fn archives(&self) -> bool {
         self.inner.machine.config.archive.is_some()
     }
+    /// Returns true if this node encrypts its disk.
+    pub fn has_disk_key(&self) -> bool {
+        self.inner.machine.config.has_disk_key
+    }
     /// Returns the bytes of deleted events that compaction has found, and has yet to free.
     pub fn deleted_bytes(&self) -> u64 {
         self.state().tally().deleted_bytes.load(std::sync::atomic::Ordering::Relaxed)

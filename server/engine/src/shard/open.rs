@@ -64,6 +64,8 @@ pub struct ShardConfig {
     pub is_guest: bool,
     /// True if the log is compared with a backup, and appends wait for [`Shard::set_backup_check`].
     pub has_backup: bool,
+    /// True if the node encrypts its disk. Copies of its log must then be encrypted too.
+    pub has_disk_key: bool,
     /// Number of shards of the region.
     pub shards: u16,
     /// Timing of heartbeats and elections.

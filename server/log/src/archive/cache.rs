@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
+use super::keys::read_links;
 use super::marker::Marker;
 use super::object::Object;
 use super::pages::{PAGE, Pages};
 use super::part::{PartObject, damaged, file_of, missing};
-use super::{Archive, ArchiveOptions, waiting};
+use super::{Archive, ArchiveOptions, DiskKeys, MissingKey, waiting};
 use crate::cache::ClockCache;
 use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
@@ -34,6 +36,9 @@ const DOWNLOAD_BYTES: u64 = 4 * SCAN_BYTES;
 pub(crate) struct Cached {
     pub store: Arc<dyn Archive>,
     pub marker: Marker,
+    keys: Option<Arc<dyn DiskKeys>>,
+    /// True once all nodes of the region read encrypted objects.
+    pub may_encrypt: AtomicBool,
     pages: Pages,
     /// Objects of format 3, by their first entry.
     decoded: ClockCache<u64, Arc<Vec<Record>>>,
@@ -49,12 +54,14 @@ pub(crate) struct Cached {
 
 impl Cached {
     pub fn open(
-        ArchiveOptions { store, cache_bytes }: ArchiveOptions,
+        ArchiveOptions { store, cache_bytes, keys }: ArchiveOptions,
         disk: Arc<dyn Disk>,
         log: &Path,
     ) -> Self {
         Self {
             store,
+            keys,
+            may_encrypt: AtomicBool::new(false),
             marker: Marker::new(Arc::clone(&disk), log),
             pages: Pages::open(disk, log.join(FOLDER), MEMORY_BYTES, cache_bytes),
             decoded: ClockCache::new(MEMORY_BYTES),
@@ -63,6 +70,38 @@ impl Cached {
             announced: Mutex::default(),
             lost: Mutex::default(),
         }
+    }
+
+    /// Returns the keys, if new objects are encrypted.
+    pub fn keys_to_write(&self) -> Option<&dyn DiskKeys> {
+        self.keys.as_deref().filter(|_| self.may_encrypt.load(Ordering::Relaxed))
+    }
+
+    /// Checks that the key of an object is known. The error is not that of a lost object.
+    pub fn find_key(&self, object: &PartObject) -> io::Result<()> {
+        let Some(key) = object.key else { return Ok(()) };
+        if let Some(keys) = self.keys.as_ref().filter(|keys| !keys.has(key)) {
+            keys.learn(
+                &read_links(&*self.store, &object.first_in.life.region)
+                    .map_err(io::Error::other)?,
+            );
+        }
+        let is_known = self.keys.as_ref().is_some_and(|keys| keys.has(key));
+        if is_known { Ok(()) } else { Err(io::Error::other(MissingKey(key))) }
+    }
+
+    /// Reads and decrypts a range of an object, past the cache.
+    pub fn read_plain(&self, object: &PartObject, range: Range<u64>) -> io::Result<Bytes> {
+        self.decrypt(object, range.start, object.read(&*self.store, range)?)
+    }
+
+    /// Returns the content of the stored bytes at an offset of an object.
+    pub fn decrypt(&self, object: &PartObject, offset: u64, stored: Bytes) -> io::Result<Bytes> {
+        self.find_key(object)?;
+        let Some((keys, key)) = self.keys.as_ref().zip(object.key) else { return Ok(stored) };
+        let mut bytes = Vec::from(stored);
+        keys.turn(key, &object.id, offset, &mut bytes).map_err(io::Error::other)?;
+        Ok(bytes.into())
     }
 
     /// Returns some bytes of an object as a file. Its reader has to check them.
@@ -130,7 +169,7 @@ impl Cached {
         ended.wait_while(&mut bytes, |bytes| *bytes >= DOWNLOAD_BYTES);
         *bytes += size;
         drop(bytes);
-        let content = object.read(&*self.store, range.clone());
+        let content = self.read_plain(object, range.clone());
         content.iter().for_each(|it| self.pages.keep((object.hash, range.start / PAGE), it));
         *running.lock() -= size;
         ended.notify_all();

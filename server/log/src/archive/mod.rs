@@ -10,6 +10,7 @@
 
 pub(crate) mod cache;
 mod claim;
+mod keys;
 pub(crate) mod marker;
 mod memory;
 pub(crate) mod object;
@@ -27,6 +28,7 @@ use std::thread;
 
 use bytes::Bytes;
 pub use claim::{Claim, Claimed};
+pub use keys::{DiskKeys, KeyId, LINKS, MissingKey, write_links};
 pub use marker::{marker_of, was_used};
 pub use memory::MemoryArchive;
 pub use part::ManifestId;
@@ -86,4 +88,6 @@ pub struct ArchiveOptions {
     pub store: Arc<dyn Archive>,
     /// Bytes of objects that stay on the disk after they were read.
     pub cache_bytes: u64,
+    /// The node's disk keys, if it has any.
+    pub keys: Option<Arc<dyn DiskKeys>>,
 }

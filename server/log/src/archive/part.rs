@@ -1,6 +1,7 @@
 //! Objects with parts, and the names of all objects.
 //!
 //! ```text
+//! REGION/disk-keys/                       links between disk keys
 //! REGION/INCARNATION/shard-N/             objects of format 3
 //!     BRANCH/manifests/NUMBER             a list of parts; empty once a later one has replaced it
 //!     BRANCH/parts-GROUP/NUMBER-ID        the segment of a part, followed by its index file
@@ -19,13 +20,18 @@ use anabranch_core::codec::{DecodeError, Put, Reader};
 use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use super::Archive;
+use super::{Archive, KeyId};
 use crate::disk::DiskFile;
 
 /// Number of manifests whose new parts share a folder. Looking for unused objects lists one such folder.
 pub(crate) const GROUP: u64 = if cfg!(test) { 4 } else { 256 };
 /// Bytes that a check downloads at a time.
 const CHECK_BYTES: u64 = if cfg!(test) { 1_000 } else { 16 << 20 };
+
+/// Kinds of a part's object. The last one needs format 6.
+const ABSENT: u8 = 0;
+const PLAIN: u8 = 1;
+const ENCRYPTED: u8 = 2;
 
 /// Name of a manifest in the archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,12 +95,15 @@ pub(crate) struct PartObject {
     /// Random bytes that the checksums of the part depend on.
     pub id: [u8; 16],
     pub bytes: u64,
+    /// Hash of the stored bytes, so that a check needs no key.
     pub hash: u64,
+    /// Key that it is encrypted with. Each byte keeps its place, and the id is the salt.
+    pub key: Option<KeyId>,
 }
 
 impl PartObject {
-    pub fn of(first_in: ManifestId, id: [u8; 16], content: &[u8]) -> Self {
-        Self { first_in, id, bytes: content.len() as u64, hash: xxh3_64(content) }
+    pub fn of(first_in: ManifestId, id: [u8; 16], key: Option<KeyId>, stored: &[u8]) -> Self {
+        Self { first_in, id, bytes: stored.len() as u64, hash: xxh3_64(stored), key }
     }
 
     pub fn name(&self) -> String {
@@ -107,7 +116,7 @@ impl PartObject {
         file.split_once('-')?.0.parse().ok()
     }
 
-    /// Reads a range from the store, without checking its bytes.
+    /// Reads a range from the store, without checking or decrypting its bytes.
     pub fn read(&self, store: &dyn Archive, range: Range<u64>) -> io::Result<Bytes> {
         let bytes = store.read(&self.name(), range.clone())?.ok_or_else(missing)?;
         if bytes.len() as u64 == range.end - range.start { Ok(bytes) } else { Err(damaged()) }
@@ -119,7 +128,7 @@ impl PartObject {
         if size == self.bytes { Ok(()) } else { Err(damaged()) }
     }
 
-    /// Returns all bytes, checked.
+    /// Returns all stored bytes, checked.
     pub fn download(&self, store: &dyn Archive) -> io::Result<Bytes> {
         let content = self.read(store, 0..self.bytes)?;
         if xxh3_64(&content) == self.hash { Ok(content) } else { Err(damaged()) }
@@ -144,20 +153,36 @@ impl PartObject {
         Ok(hash.digest() == self.hash)
     }
 
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        self.first_in.encode(out);
-        out.put(&self.id);
-        out.put_varint(self.bytes);
-        out.put_u64(self.hash);
+    /// Encodes the object of a part, or that it has none.
+    pub fn encode(object: Option<&Self>, out: &mut Vec<u8>) {
+        let Some(Self { first_in, id, bytes, hash, key }) = object else {
+            return out.put_byte(ABSENT);
+        };
+        out.put_byte(if key.is_some() { ENCRYPTED } else { PLAIN });
+        first_in.encode(out);
+        out.put(id);
+        out.put_varint(*bytes);
+        out.put_u64(*hash);
+        if let Some(key) = key {
+            out.put(&key.0);
+        }
     }
 
-    pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
+    pub fn decode(reader: &mut Reader) -> Result<Option<Self>, DecodeError> {
+        let what = "kind of an object";
+        let is_encrypted = match reader.byte(what)? {
+            ABSENT => return Ok(None),
+            PLAIN => false,
+            ENCRYPTED => true,
+            value => return Err(DecodeError::Invalid { what, value: value.into() }),
+        };
+        Ok(Some(Self {
             first_in: ManifestId::decode(reader)?,
             id: reader.array("id of an object")?,
             bytes: reader.varint("size of an object")?,
             hash: reader.u64("hash of an object")?,
-        })
+            key: is_encrypted.then(|| reader.array("id of a key").map(KeyId)).transpose()?,
+        }))
     }
 }
 

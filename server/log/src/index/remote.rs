@@ -28,7 +28,7 @@ impl Remote {
 
     /// Returns all its bytes, past that cache.
     pub(super) fn download(&self) -> io::Result<Bytes> {
-        waiting(|| self.object.read(&*self.archive.store, self.offset..self.object.bytes))
+        waiting(|| self.archive.read_plain(&self.object, self.offset..self.object.bytes))
     }
 
     /// Announces a [`download`](Self::download).

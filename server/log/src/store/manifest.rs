@@ -232,8 +232,7 @@ pub(super) fn encode_parts(parts: &[Part], out: &mut Vec<u8>) {
         for number in [*generation, commands.end, *bytes, *plain_bytes] {
             out.put_varint(number);
         }
-        out.put_byte(object.is_some().into());
-        object.iter().for_each(|object| object.encode(out));
+        PartObject::encode(object.as_deref(), out);
         end.encode(out);
     }
 }
@@ -248,7 +247,7 @@ pub(super) fn decode_parts(reader: &mut Reader) -> Result<Vec<Part>, DecodeError
             commands: first..reader.varint("commands of a part")?,
             bytes: reader.varint("size of a part")?,
             plain_bytes: reader.varint("plain size of a part")?,
-            object: optional(reader, PartObject::decode)?.map(Arc::new),
+            object: PartObject::decode(reader)?.map(Arc::new),
             start,
             end: Frontier::decode(reader)?.into(),
         });

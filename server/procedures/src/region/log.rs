@@ -34,6 +34,9 @@ pub struct RemoteLog {
     pub unconfirmed: u64,
     /// True if the node may have payloads that need the keys of subjects.
     pub has_master_key: bool,
+    /// True if the node encrypts its disk.
+    pub has_disk_key: bool,
+    may_encrypt: bool,
     client: BackupClient<Channel>,
     owner: Owner,
     life: Incarnation,
@@ -52,29 +55,25 @@ impl RemoteLog {
         let mut client = BackupClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let begun =
             client.begin(BeginRequest { shard: shard.into(), confirmed: node.is_none() }).await;
-        let BeginResponse {
-            cluster,
-            region,
-            end,
-            unconfirmed,
-            purged,
-            incarnation,
-            has_master_key,
-            ..
-        } = begun.map_err(|status| answered(&at, status))?.into_inner();
-        let owner = Owner { cluster, region: region.parse()? };
-        let life =
-            incarnation[..].try_into().with_context(|| format!("{at} has sent no incarnation"))?;
-        let life = Incarnation(u128::from_be_bytes(life));
+        let begun = begun.map_err(|status| answered(&at, status))?.into_inner();
+        let BeginResponse { end, unconfirmed, has_master_key, has_disk_key, may_encrypt, .. } =
+            begun;
+        let owner = Owner { cluster: begun.cluster, region: begun.region.parse()? };
+        let life = begun.incarnation[..]
+            .try_into()
+            .with_context(|| format!("{at} has sent no incarnation"))?;
+        let (life, first) = (Incarnation(u128::from_be_bytes(life)), begun.purged + 1);
         Ok(Self {
             at,
             shard,
             unconfirmed,
             has_master_key,
+            has_disk_key,
+            may_encrypt,
             client,
             owner,
             life,
-            first: purged + 1,
+            first,
             end,
         })
     }
@@ -159,6 +158,9 @@ impl Source for RemoteLog {
     }
     fn life(&self) -> Incarnation {
         self.life
+    }
+    fn may_encrypt(&self) -> bool {
+        self.may_encrypt
     }
     fn first(&self) -> u64 {
         self.first

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_backup::{Error, Offered, Owner, Part, Piece, Place, Source, Writer};
-use anabranch_core::Incarnation;
 use anabranch_core::atlas::members::{Change, Decided};
+use anabranch_core::{Incarnation, Region};
 use anabranch_gossip::LiveTls;
 use anabranch_log::Record;
-use anabranch_log::archive::Claim;
+use anabranch_log::archive::{Claim, DiskKeys};
 use anabranch_proto::internal::BeginRequest;
 use anabranch_proto::internal::backup_client::BackupClient;
 use anyhow::{Context, Result, anyhow, ensure};
@@ -37,6 +37,7 @@ pub(super) struct Sources {
     tls: LiveTls,
     keys_to: Option<String>,
     saved: Mutex<Saved>,
+    keyring: Option<Arc<dyn DiskKeys>>,
 }
 
 /// The log of one shard, as far as its keys are saved.
@@ -49,7 +50,12 @@ pub(super) struct LocalLog<'a> {
 }
 
 impl Sources {
-    pub fn of(node: &Node, environment: &Environment, keys_to: Option<String>) -> Self {
+    pub fn of(
+        node: &Node,
+        environment: &Environment,
+        keys_to: Option<String>,
+        keyring: Option<Arc<dyn DiskKeys>>,
+    ) -> Self {
         let config = node.config();
         Self {
             owner: Owner { cluster: config.cluster.clone(), region: config.region.clone() },
@@ -60,12 +66,17 @@ impl Sources {
             tls: node.inner.tls.clone(),
             keys_to,
             saved: Mutex::default(),
+            keyring,
         }
     }
 
     /// Returns this region's place within an address.
     pub fn place(&self, address: &str) -> Result<Place, Error> {
-        Ok(self.storage.backups(address)?.child(self.owner.region.as_str()))
+        Ok(self
+            .storage
+            .backups(address)?
+            .child(self.owner.region.as_str())
+            .with_keys(self.keyring.clone()))
     }
 
     /// Returns the incarnation of the first shard.
@@ -226,6 +237,9 @@ impl Source for LocalLog<'_> {
     }
     fn life(&self) -> Incarnation {
         self.life
+    }
+    fn may_encrypt(&self) -> bool {
+        self.shard.state().region(Region::has_safe_defaults)
     }
     fn first(&self) -> u64 {
         self.first

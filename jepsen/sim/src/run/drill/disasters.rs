@@ -200,7 +200,8 @@ impl Operator {
         seat.storage.backups.set_down(false);
 
         let mut order = seat.order_to_restore(Scope::Installation, 1).await?;
-        let place = seat.storage.backups.open(&order.address)?;
+        let place =
+            seat.storage.backups.open(&order.address)?.with_keys(Some(crate::cluster::keyring()));
         let can_go_back = async || {
             place.backup_at(until_ms, self.nodes[0].1.shards).await?.manifest_at(until_ms).await
         };

@@ -11,11 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anabranch_log::disk::{Disk, DiskFile, Lock, OpenMode, SALT_BYTES_MAX};
-use chacha20::ChaCha20;
-use chacha20::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 use parking_lot::Mutex;
 
-use super::{AtRest, Purpose, random};
+use super::{AtRest, Purpose, random, turn};
 
 const HEAD_BYTES: u64 = 20;
 const _: () = assert!(HEAD_BYTES as usize <= SALT_BYTES_MAX);
@@ -81,10 +79,7 @@ impl EncryptedFile {
     /// Encrypts or decrypts the bytes at an offset.
     fn turn(&self, head: &Head, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         let (number, salt) = head.split_first_chunk().expect("a head begins with the number");
-        let key = self.keys.derive(*number, Purpose::File, salt);
-        let mut cipher = ChaCha20::new(&key.into(), &Default::default());
-        let turned = cipher.try_seek(offset).and_then(|()| cipher.try_apply_keystream(bytes));
-        turned.map_err(|_| io::ErrorKind::FileTooLarge.into())
+        turn(&self.keys.derive(*number, Purpose::File, salt), offset, bytes)
     }
 }
 

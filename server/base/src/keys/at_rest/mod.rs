@@ -2,13 +2,14 @@
 //!
 //! The operator has the *disk key*. It wraps the node's *data keys*, which are in one small file. Every other file and
 //! every state has a key of its own, derived from the data key that was the newest when it was written. So a new disk key
-//! rewrites only the small file.
+//! rewrites only the small file. Backups and the archive have [keys of their own](keyring).
 //!
 //! ```text
 //!   version | nonce (12) | ChaCha20-Poly1305 of all data keys, oldest first (32 each) | tag (16)
 //! ```
 
 mod files;
+mod keyring;
 mod states;
 #[cfg(test)]
 mod tests;
@@ -18,11 +19,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_log::archive::DiskKeys;
 use anabranch_log::derived::States;
 use anabranch_log::disk::{Disk, OpenMode};
+use chacha20::ChaCha20;
+use chacha20::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 use parking_lot::{Mutex, RwLock};
 use ring::aead::NONCE_LEN;
 
+pub use self::keyring::Keyring;
 use super::master::Purpose;
 use super::record::{Secret, decrypt, encrypt};
 use super::{Master, MasterSource, random};
@@ -56,6 +61,9 @@ pub enum AtRestError {
         "none of the disk keys is the one of this data directory, or its file {FILE} is damaged"
     )]
     WrongKey,
+    /// The backups or the archive have not got the link from the new key to the old one.
+    #[error("the new key cannot open the backups and the archive yet: {0}")]
+    Unlinked(io::Error),
     /// The disk has refused.
     #[error("cannot use the file {FILE}: {0}")]
     Disk(#[from] io::Error),
@@ -69,6 +77,7 @@ pub struct AtRest {
     data_keys: RwLock<Vec<Secret>>,
     /// Disk key that wraps them. Locked while the file is replaced.
     wrapped_by: Mutex<Option<Master>>,
+    keyring: Arc<Keyring>,
 }
 
 impl AtRest {
@@ -121,14 +130,26 @@ impl AtRest {
         disk_keys: &[Master],
         seeds: Arc<dyn Seeds>,
     ) -> Result<Self, AtRestError> {
+        let keyring = Arc::new(Keyring::new(disk_keys));
         let Some((data_keys, key)) = Self::data_keys(&*plain, disk_keys)? else {
-            let new =
-                Self { plain, seeds, data_keys: RwLock::default(), wrapped_by: Mutex::default() };
+            let new = Self {
+                plain,
+                seeds,
+                data_keys: RwLock::default(),
+                wrapped_by: Mutex::default(),
+                keyring,
+            };
             return Ok(new.rotate(&disk_keys[0]).map(|()| new)?);
         };
         // The last process may have been killed before the name of a new file was durable.
         plain.sync_dir(Path::new(""))?;
-        Ok(Self { plain, seeds, data_keys: data_keys.into(), wrapped_by: Some(key).into() })
+        Ok(Self {
+            plain,
+            seeds,
+            data_keys: data_keys.into(),
+            wrapped_by: Some(key).into(),
+            keyring,
+        })
     }
 
     /// Returns the data folder, with files that are encrypted.
@@ -141,11 +162,23 @@ impl AtRest {
         Arc::new(states::EncryptedStates { keys: Arc::clone(self), plain })
     }
 
+    /// Returns the keys of the backups and the archive. They follow each rotation.
+    pub fn keyring(&self) -> Arc<dyn DiskKeys> {
+        Arc::clone(&self.keyring) as _
+    }
+
     /// Changes to the first key of `source` whenever that is a new one. Never returns.
-    pub async fn follow(self: Arc<Self>, source: MasterSource) {
-        let mut said = None;
+    ///
+    /// `link` writes the links of the keyring. Until it has succeeded, the data folder needs the old key. So a node does
+    /// not start without the key of its backups.
+    pub async fn follow<F>(self: Arc<Self>, source: MasterSource, link: impl Fn() -> F)
+    where
+        F: Future<Output = io::Result<()>>,
+    {
+        let (mut said, mut linked) = (None, Vec::new());
         loop {
-            let problem = self.take_up(&source).await.err().map(|error| error.to_string());
+            let problem = self.take_up(&source, &mut linked, link()).await;
+            let problem = problem.err().map(|error| error.to_string());
             if let Some(error) = problem.as_ref().filter(|_| problem != said) {
                 tracing::error!(
                     error,
@@ -162,12 +195,27 @@ impl AtRest {
         }
     }
 
-    async fn take_up(self: &Arc<Self>, source: &MasterSource) -> Result<(), AtRestError> {
-        let key = source.read_all().await.map_err(AtRestError::Source)?.swap_remove(0);
-        if self.wrapped_by.lock().as_ref() != Some(&key) {
-            let keys = Arc::clone(self);
-            blocking(move || keys.rotate(&key)).await?;
-            tracing::info!("the new disk key is in use; this node no longer needs the old one");
+    /// `linked` has the keys of the last call that has linked them.
+    async fn take_up(
+        self: &Arc<Self>,
+        source: &MasterSource,
+        linked: &mut Vec<Master>,
+        link: impl Future<Output = io::Result<()>>,
+    ) -> Result<(), AtRestError> {
+        let disk_keys = source.read_all().await.map_err(AtRestError::Source)?;
+        self.keyring.add(&disk_keys);
+        let key = disk_keys[0].clone();
+        let id = key.id();
+        let is_new = self.wrapped_by.lock().as_ref() != Some(&key);
+        // A node that was new or restored during a rotation has never had the old key in its data folder.
+        if is_new || (disk_keys.len() > 1 && disk_keys != *linked) {
+            link.await.map_err(AtRestError::Unlinked)?;
+            if is_new {
+                let keys = Arc::clone(self);
+                blocking(move || keys.rotate(&key)).await?;
+            }
+            *linked = disk_keys;
+            tracing::info!(%id, "the new disk key is in use; this node no longer needs the old one");
         }
         Ok(())
     }
@@ -209,6 +257,13 @@ impl AtRest {
         let data_key = data_keys.get(u32::from_le_bytes(number) as usize).unwrap_or(&data_keys[0]);
         Master::from(*data_key).derive(purpose, from)
     }
+}
+
+/// Encrypts or decrypts the bytes at an offset of a content that has a key of its own.
+fn turn(key: &Secret, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+    let mut cipher = ChaCha20::new(&(*key).into(), &Default::default());
+    let turned = cipher.try_seek(offset).and_then(|()| cipher.try_apply_keystream(bytes));
+    turned.map_err(|_| io::ErrorKind::FileTooLarge.into())
 }
 
 fn read(plain: &dyn Disk) -> io::Result<Option<Vec<u8>>> {

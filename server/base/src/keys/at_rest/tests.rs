@@ -102,6 +102,44 @@ fn a_state_opens_only_under_its_own_key() {
     assert!(matches!(states.get(b"b"), Err(StateError::Damaged { .. })));
 }
 
+fn keyring(keys: &[u8]) -> Keyring {
+    Keyring::new(&Vec::from_iter(keys.iter().map(|key| [*key; 32].into())))
+}
+
+fn links_of(keys: &Keyring) -> Vec<Bytes> {
+    keys.links().into_iter().map(|(_, link)| link).collect()
+}
+
+#[test]
+fn links_open_all_earlier_keys_and_no_later_one() {
+    let links = [links_of(&keyring(&[2, 1])), links_of(&keyring(&[3, 2]))].concat();
+    let opened = [1, 2, 3].map(|own| {
+        let keys = keyring(&[own]);
+        keys.learn(&links);
+        [1, 2, 3].map(|other| keys.has(keyring(&[other]).first()))
+    });
+    assert_eq!(opened, [[true, false, false], [true, true, false], [true; 3]]);
+}
+
+/// The recording has two lines: a link, and an object under the earlier key.
+#[test]
+fn recorded_objects_stay_readable() {
+    let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("../recorded/keyring-1.hex");
+    let old = keyring(&[1]).first();
+    if std::env::var_os("ANABRANCH_RECORD").is_some() && !recording.exists() {
+        let (keys, mut object) = (keyring(&[2, 1]), TEXT.to_vec());
+        keys.turn(old, b"salt", 0, &mut object).unwrap();
+        let lines = [&links_of(&keys)[0][..], &object].map(|line| to_hex(line) + "\n");
+        std::fs::write(&recording, lines.concat()).unwrap();
+    }
+    let lines: Vec<_> =
+        std::fs::read_to_string(recording).unwrap().lines().flat_map(from_hex).collect();
+    let (keys, mut end) = (keyring(&[2]), lines[1][4..].to_vec());
+    keys.learn(&lines[..1]);
+    keys.turn(old, b"salt", 4, &mut end).unwrap();
+    assert_eq!(end, TEXT[4..]);
+}
+
 /// The recording has three lines: the data keys, a file, and a state.
 #[test]
 fn recorded_files_stay_readable() {

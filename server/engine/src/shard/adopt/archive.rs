@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anabranch_base::env::{blocking, in_background};
 use anabranch_core::errors::causes;
-use anabranch_core::{Command, Incarnation, Origin};
+use anabranch_core::{Command, Incarnation, Origin, Region};
 use anabranch_log::store::{ArchiveError, Archiver, FirstParts, SnapshotWriter};
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -110,6 +110,9 @@ impl<'a> OldEvents<'a> {
 
     async fn begin(&self) -> Result<Upload> {
         let store = self.taker.state.store().clone();
+        if self.taker.state.region(Region::has_safe_defaults) {
+            store.encrypt_archive();
+        }
         let archiver = Arc::new(store.archiver().context("the log has no archive")?);
         self.insist(|| self.check_place(Arc::clone(&archiver))).await?;
         let archiver = Arc::into_inner(archiver).context("the archive is still being checked")?;

@@ -65,6 +65,11 @@ impl Arrival {
         self.arrived.region.format()
     }
 
+    /// Does as [`Region::has_safe_defaults`].
+    pub fn has_safe_defaults(&self) -> bool {
+        self.arrived.region.has_safe_defaults()
+    }
+
     /// Returns the base.
     pub fn base(&self) -> &Base {
         &self.arrived.base

@@ -195,6 +195,9 @@ impl Intake {
         require(held.len() as u64 == total, "its state is larger than announced")?;
         let base = Base::decode(held.into())?;
         let arrival = Arrival::begin(Arc::clone(&self.disk), &self.dir, self.log_id, base)?;
+        if self.first_parts.is_some() && arrival.has_safe_defaults() {
+            self.store.encrypt_archive();
+        }
         let writer = self.store.begin_snapshot()?;
         Ok(Stage::Content(Box::new(arrival), Box::new(writer)))
     }

@@ -45,6 +45,7 @@ impl Store {
         let entries = part.entries();
         let content = object
             .download(&*archive.store)
+            .and_then(|stored| archive.decrypt(object, 0, stored))
             .map_err(|source| archive.failure(entries.start, object.name(), Arc::new(source)))?;
         let mut out = object.id.to_vec();
         out.put_varint(entries.start);

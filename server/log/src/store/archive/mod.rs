@@ -21,6 +21,7 @@ mod verify;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anabranch_core::Origin;
 use bytes::Bytes;
@@ -76,6 +77,9 @@ pub enum ArchiveError {
         /// Name of the object.
         object: String,
     },
+    /// The key of a part is missing. The node must neither give up its own copy, nor add parts with another key.
+    #[error("the archive cannot be decrypted")]
+    Locked(#[source] io::Error),
     /// Other nodes write there for this incarnation.
     #[error(transparent)]
     Claimed(#[from] Claimed),
@@ -155,6 +159,13 @@ impl Store {
             patrolled: 0,
             alone: None,
         })
+    }
+
+    /// Encrypts all further parts in the archive, if the node has a disk key. Releases before format 6 cannot read them.
+    pub fn encrypt_archive(&self) {
+        if let Some(archive) = self.shared.live.log.archive() {
+            archive.may_encrypt.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Returns true if this log has used its archive before.
@@ -288,8 +299,12 @@ impl Archiver {
             let object = id.name();
             let bytes =
                 self.archive.store.get(&object)?.ok_or(ArchiveError::Vanished { object })?;
-            let decoded = (!bytes.is_empty()).then(|| Published::decode(bytes, id));
-            self.known = decoded.transpose()?.map(Arc::new);
+            let decoded = (!bytes.is_empty()).then(|| Published::decode(bytes, id)).transpose()?;
+            let parts = decoded.iter().flat_map(|it| it.parts.iter().rev());
+            for object in parts.filter_map(|part| part.object.as_ref()) {
+                self.archive.find_key(object).map_err(ArchiveError::Locked)?;
+            }
+            self.known = decoded.map(Arc::new);
         }
         Ok(self.known.clone())
     }

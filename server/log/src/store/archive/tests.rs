@@ -1,5 +1,6 @@
 //! Tests of stores whose old history is in an archive.
 
+mod encryption;
 mod first;
 mod index;
 mod lost;

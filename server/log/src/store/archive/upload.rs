@@ -11,8 +11,8 @@ use bytes::Bytes;
 use super::copy::read_records;
 use super::published::{Published, Replaced};
 use super::{ArchiveError, Archiver, Found, Sharing, Urgency};
-use crate::archive::for_each;
 use crate::archive::part::PartObject;
+use crate::archive::{KeyId, for_each, write_links};
 use crate::disk::{Disk, OpenMode};
 use crate::store::manifest::{Archived, Part};
 use crate::store::snapshot::failed;
@@ -57,7 +57,8 @@ impl Archiver {
             let content = Bytes::from(content);
             // The disk may have damaged it, and it is about to become the only copy.
             read_records(id, part.entries(), content.slice(..part.bytes as usize), |_| Ok(()))?;
-            let object = Arc::new(PartObject::of(found.next.clone(), id, &content));
+            let (key, content) = self.encrypt(id, content);
+            let object = Arc::new(PartObject::of(found.next.clone(), id, key, &content));
             self.unpublished.push(object.name());
             self.waiting.push((Arc::clone(&object), content));
             part.object = Some(object);
@@ -65,6 +66,14 @@ impl Archiver {
             self.send_if_due()?;
         }
         Ok(self.send_if_due()?)
+    }
+
+    /// Returns the key and the stored bytes of a new object.
+    fn encrypt(&self, id: [u8; 16], content: Bytes) -> (Option<KeyId>, Bytes) {
+        let Some(keys) = self.archive.keys_to_write() else { return (None, content) };
+        let (key, mut bytes) = (keys.first(), Vec::from(content));
+        keys.turn(key, &id, 0, &mut bytes).expect("no key is forgotten");
+        (Some(key), bytes.into())
     }
 
     fn send_if_due(&mut self) -> io::Result<()> {
@@ -112,6 +121,9 @@ impl Archiver {
         let objects = Vec::from_iter(new.iter().filter_map(|part| part.object.as_ref()));
         for_each(store, &objects, |object| object.look_for(store))?;
         self.check(&published.id().life)?;
+        if let Some(keys) = self.archive.keys_to_write() {
+            write_links(store, &published.id().life.region, keys)?;
+        }
         // A write that fails may still have taken effect.
         self.unpublished.clear();
         let (name, bytes) = (published.id().name(), published.encode());

@@ -342,7 +342,8 @@ fn with_old_files(archive: &Arc<crate::archive::MemoryArchive>, history: &Histor
     for path in files(disk, ".idx") {
         disk.set_content(&path, &without_terms(&disk.content(&path).unwrap()));
     }
-    let archive = Some(crate::archive::ArchiveOptions { store: archive.clone(), cache_bytes: 0 });
+    let archive =
+        Some(crate::archive::ArchiveOptions { store: archive.clone(), cache_bytes: 0, keys: None });
     let disk = Arc::new(disk.fork(1));
     let (log, ..) = Log::open(
         disk.clone(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anabranch_core::errors::causes;
 use anabranch_core::retention::Deleted;
-use anabranch_core::{Context, Origin, Stamp};
+use anabranch_core::{Context, Origin, Region, Stamp};
 use anabranch_log::store::{
     ArchiveError, Archiver, Boundary, Found, Obstacle, Part, Published, Urgency,
 };
@@ -106,6 +106,9 @@ impl Purging {
     ) -> Result<bool, Skipped> {
         let state = Arc::clone(&self.machine.state);
         let Some(life) = state.region(|region| region.origin().cloned()) else { return Ok(false) };
+        if state.region(Region::has_safe_defaults) {
+            state.store().encrypt_archive();
+        }
         if !self.check_place(archive, &life).await? {
             return Ok(false);
         }

@@ -42,7 +42,8 @@ pub struct Pending(Found, SnapshotWriter);
 
 impl Node {
     pub fn new(archive: &Arc<MemoryArchive>, history: &History, segment_bytes: u64) -> Self {
-        let archive = Some(ArchiveOptions { store: archive.clone(), cache_bytes: CACHE_BYTES });
+        let archive =
+            Some(ArchiveOptions { store: archive.clone(), cache_bytes: CACHE_BYTES, keys: None });
         let options = LogOptions {
             segment_bytes,
             cache_bytes: 0,
