@@ -50,7 +50,11 @@ async fn a_schedule_saves_keys_and_prunes_but_an_empty_region_or_a_trial_leaves_
     });
     let all = at(&eu, "read --all");
     backed_up(&place).await;
-    refused(&eu, &format!("backup create --new {place}/eu"), "holds scheduled backups");
+    refused(
+        &eu,
+        &format!("backup create --new {place}/eu --without-keys"),
+        "holds scheduled backups",
+    );
 
     destroy(&mut eu);
     let verified = at(&eu, "backup verify");
