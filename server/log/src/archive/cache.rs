@@ -10,12 +10,11 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
-use super::keys::read_links;
 use super::marker::Marker;
 use super::object::Object;
 use super::pages::{PAGE, Pages};
 use super::part::{PartObject, damaged, file_of, missing};
-use super::{Archive, ArchiveOptions, DiskKeys, MissingKey, waiting};
+use super::{Archive, ArchiveOptions, DiskKeys, waiting};
 use crate::cache::ClockCache;
 use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
@@ -77,17 +76,9 @@ impl Cached {
         self.keys.as_deref().filter(|_| self.may_encrypt.load(Ordering::Relaxed))
     }
 
-    /// Checks that the key of an object is known. The error is not that of a lost object.
+    /// Does as [`PartObject::find_key`].
     pub fn find_key(&self, object: &PartObject) -> io::Result<()> {
-        let Some(key) = object.key else { return Ok(()) };
-        if let Some(keys) = self.keys.as_ref().filter(|keys| !keys.has(key)) {
-            keys.learn(
-                &read_links(&*self.store, &object.first_in.life.region)
-                    .map_err(io::Error::other)?,
-            );
-        }
-        let is_known = self.keys.as_ref().is_some_and(|keys| keys.has(key));
-        if is_known { Ok(()) } else { Err(io::Error::other(MissingKey(key))) }
+        object.find_key(&*self.store, self.keys.as_deref())
     }
 
     /// Reads and decrypts a range of an object, past the cache.
@@ -95,13 +86,9 @@ impl Cached {
         self.decrypt(object, range.start, object.read(&*self.store, range)?)
     }
 
-    /// Returns the content of the stored bytes at an offset of an object.
+    /// Does as [`PartObject::decrypt`].
     pub fn decrypt(&self, object: &PartObject, offset: u64, stored: Bytes) -> io::Result<Bytes> {
-        self.find_key(object)?;
-        let Some((keys, key)) = self.keys.as_ref().zip(object.key) else { return Ok(stored) };
-        let mut bytes = Vec::from(stored);
-        keys.turn(key, &object.id, offset, &mut bytes).map_err(io::Error::other)?;
-        Ok(bytes.into())
+        object.decrypt(&*self.store, self.keys.as_deref(), offset, stored)
     }
 
     /// Returns some bytes of an object as a file. Its reader has to check them.

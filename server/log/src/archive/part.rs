@@ -20,7 +20,8 @@ use anabranch_core::codec::{DecodeError, Put, Reader};
 use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use super::{Archive, KeyId};
+use super::keys::read_links;
+use super::{Archive, DiskKeys, KeyId, MissingKey};
 use crate::disk::DiskFile;
 
 /// Number of manifests whose new parts share a folder. Looking for unused objects lists one such folder.
@@ -120,6 +121,31 @@ impl PartObject {
     pub fn read(&self, store: &dyn Archive, range: Range<u64>) -> io::Result<Bytes> {
         let bytes = store.read(&self.name(), range.clone())?.ok_or_else(missing)?;
         if bytes.len() as u64 == range.end - range.start { Ok(bytes) } else { Err(damaged()) }
+    }
+
+    /// Checks that its key is known, or is in a link. The error is not that of a lost object.
+    pub fn find_key(&self, store: &dyn Archive, keys: Option<&dyn DiskKeys>) -> io::Result<()> {
+        let Some(key) = self.key else { return Ok(()) };
+        if let Some(keys) = keys.filter(|keys| !keys.has(key)) {
+            keys.learn(&read_links(store, &self.first_in.life.region).map_err(io::Error::other)?);
+        }
+        let is_known = keys.is_some_and(|keys| keys.has(key));
+        if is_known { Ok(()) } else { Err(io::Error::other(MissingKey(key))) }
+    }
+
+    /// Returns the content of the stored bytes at an offset.
+    pub fn decrypt(
+        &self,
+        store: &dyn Archive,
+        keys: Option<&dyn DiskKeys>,
+        offset: u64,
+        stored: Bytes,
+    ) -> io::Result<Bytes> {
+        self.find_key(store, keys)?;
+        let Some((keys, key)) = keys.zip(self.key) else { return Ok(stored) };
+        let mut bytes = Vec::from(stored);
+        keys.turn(key, &self.id, offset, &mut bytes).map_err(io::Error::other)?;
+        Ok(bytes.into())
     }
 
     /// Checks that the store has an object of this name and size.

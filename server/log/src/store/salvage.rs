@@ -16,7 +16,7 @@ use self::history::{History, Search, Verdict};
 use super::format3::first_record;
 use super::manifest::Part;
 use super::snapshot::{FOLDER, Folder, Layout, Snapshot};
-use crate::archive::Archive;
+use crate::archive::ArchiveOptions;
 use crate::archive::part::{PartObject, file_with};
 use crate::archive::pointer::Pointer;
 use crate::disk::Disk;
@@ -32,7 +32,7 @@ use crate::segment::{self, SegmentId};
 pub struct Salvage {
     disk: Arc<dyn Disk>,
     log_id: [u8; 16],
-    archive: Option<Arc<dyn Archive>>,
+    archive: Option<ArchiveOptions>,
     live: PathBuf,
     /// Segments with the kept commands, oldest first, if there is a snapshot.
     kept: Option<Vec<Segments>>,
@@ -106,7 +106,7 @@ impl Salvage {
         let mut salvage = Self {
             disk,
             log_id: options.log_id,
-            archive: options.archive.as_ref().map(|archive| Arc::clone(&archive.store)),
+            archive: options.archive.clone(),
             live: shard_dir.join("log"),
             kept,
             snapshot,
@@ -264,7 +264,9 @@ impl Salvage {
             || self.archive.as_ref().ok_or_else(|| io::Error::other(OpenError::NoArchive));
         let file = match &of.object {
             Some((object, bytes)) => {
-                let content = archive()?.get(&object.name())?;
+                let ArchiveOptions { store, keys, .. } = archive()?;
+                let decrypt = |stored| object.decrypt(&**store, keys.as_deref(), 0, stored);
+                let content = store.get(&object.name())?.map(decrypt).transpose()?;
                 content.map(|it| file_with(it.slice(..it.len().min(*bytes as usize))))
             }
             None => open(&*self.disk, &of.dir, first)?,
@@ -272,7 +274,7 @@ impl Salvage {
         let Some(file) = file else { return Ok(Remains::default()) };
         let id = SegmentId::of_damaged(&*file, of.log_id, first);
         let Ok(Some(pointer)) = Pointer::read(&*file, id) else { return Ok(Remains::of(file, id)) };
-        let archive = archive()?;
+        let archive = &archive()?.store;
         let mut remains = Remains { marked_end: pointer.end, ..Remains::default() };
         for object in &pointer.objects {
             let records = archive.get(&object.name)?.and_then(|bytes| object.decode(&bytes));
