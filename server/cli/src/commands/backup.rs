@@ -86,8 +86,8 @@ pub struct Create {
     /// nothing
     #[arg(long)]
     new: bool,
-    /// The opposite of --new, and the default
-    #[arg(long, hide = true, conflicts_with = "new")]
+    /// Fail unless the backup and the file of --keys exist. This is the default
+    #[arg(long, conflicts_with = "new")]
     existing: bool,
     /// Also save the keys of subjects to this file or object, outside the backup; needs the node's data
     /// directory
