@@ -262,7 +262,8 @@ impl Keeper {
         });
         let is_settling = own.support < Support::Regions
             && own.age_ms(now) < ms(SETTLING).unsigned_abs()
-            && (self.floor_ms..own.offset_ms).contains(&wall);
+            && (self.floor_ms..own.offset_ms).contains(&wall)
+            && self.against(now).next().is_none();
         let is_steady = self.is_steady(now);
         self.kept = Some(if !is_steady && is_shown {
             Kept { offset_ms: wall, ..own }
