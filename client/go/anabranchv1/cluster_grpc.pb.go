@@ -39,8 +39,7 @@ const (
 // one answer: Status, Fingerprint, Events.ListStreams, and those of the other services. Without a
 // connection to the region, the call ends with UNAVAILABLE.
 //
-// A client that can ask other regions sends the request metadata `anabranch-fallback: true`. A removed region
-// then refuses the calls of the other services with Refusal.inactive, instead of showing its old history.
+// A removed region refuses the calls of the other services with Refusal.inactive, instead of showing its old history.
 type ClusterClient interface {
 	// Returns the state of the node that answers, of its region's nodes and of all member regions.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
@@ -147,8 +146,7 @@ func (c *clusterClient) ConfirmClock(ctx context.Context, in *ConfirmClockReques
 // one answer: Status, Fingerprint, Events.ListStreams, and those of the other services. Without a
 // connection to the region, the call ends with UNAVAILABLE.
 //
-// A client that can ask other regions sends the request metadata `anabranch-fallback: true`. A removed region
-// then refuses the calls of the other services with Refusal.inactive, instead of showing its old history.
+// A removed region refuses the calls of the other services with Refusal.inactive, instead of showing its old history.
 type ClusterServer interface {
 	// Returns the state of the node that answers, of its region's nodes and of all member regions.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)

@@ -2053,11 +2053,12 @@ type ReadRequest struct {
 	// True: return old events as the upcasters of their category's schema make them (docs/model/schemas.md). Filter and query
 	// match the stored type, and the types that an event becomes. There are no runs then.
 	Upcast bool `protobuf:"varint,20,opt,name=upcast,proto3" json:"upcast,omitempty"`
-	// True: return each event with its `source`, as an export needs it. There are no runs then.
+	// True: return each event with its `source`, as an export needs it. There are no runs then. A removed region
+	// answers only such reads.
 	WithSources bool `protobuf:"varint,21,opt,name=with_sources,json=withSources,proto3" json:"with_sources,omitempty"`
-	// True: fail with FAILED_PRECONDITION at the first event whose payload is withheld from this region, instead of
-	// returning a placeholder (docs/manage-data/data-residency.md). All events before it are delivered, and no cursor covers it.
-	PayloadsRequired bool `protobuf:"varint,23,opt,name=payloads_required,json=payloadsRequired,proto3" json:"payloads_required,omitempty"`
+	// True or absent: fail with FAILED_PRECONDITION at the first event whose payload is withheld from this region. All events
+	// before it are delivered, and no cursor covers it. False: return a placeholder (docs/manage-data/data-residency.md).
+	PayloadsRequired *bool `protobuf:"varint,23,opt,name=payloads_required,json=payloadsRequired,proto3,oneof" json:"payloads_required,omitempty"`
 	// True: a backward read begins with an empty batch, whose cursor covers all events that existed then. It is for
 	// `AppendCondition.after`. The read must begin at the end, in regional order. Forward reads ignore it.
 	WithCursor bool `protobuf:"varint,24,opt,name=with_cursor,json=withCursor,proto3" json:"with_cursor,omitempty"`
@@ -2296,8 +2297,8 @@ func (x *ReadRequest) GetWithSources() bool {
 }
 
 func (x *ReadRequest) GetPayloadsRequired() bool {
-	if x != nil {
-		return x.PayloadsRequired
+	if x != nil && x.PayloadsRequired != nil {
+		return *x.PayloadsRequired
 	}
 	return false
 }
@@ -3938,12 +3939,14 @@ func (x *Refusal_NotMember) GetNode() uint64 {
 	return 0
 }
 
-// The append was written and is durable, but in fewer regions than requested.
+// The append was written and is durable, but in fewer regions than requested. A deletion, a revocation, a retention
+// policy and a residency rule need further regions without a request. They reach those by themselves.
 type Refusal_RegionsShort struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Wanted        uint32                 `protobuf:"varint,1,opt,name=wanted,proto3" json:"wanted,omitempty"`
 	Reached       uint32                 `protobuf:"varint,2,opt,name=reached,proto3" json:"reached,omitempty"`
 	Appended      *AppendResponse        `protobuf:"bytes,3,opt,name=appended,proto3" json:"appended,omitempty"`
+	Missing       []string               `protobuf:"bytes,4,rep,name=missing,proto3" json:"missing,omitempty"` // for such a change: the regions that have not confirmed it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3995,6 +3998,13 @@ func (x *Refusal_RegionsShort) GetReached() uint32 {
 func (x *Refusal_RegionsShort) GetAppended() *AppendResponse {
 	if x != nil {
 		return x.Appended
+	}
+	return nil
+}
+
+func (x *Refusal_RegionsShort) GetMissing() []string {
+	if x != nil {
+		return x.Missing
 	}
 	return nil
 }
@@ -4847,7 +4857,7 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
 	"\adetails\x18\x03 \x01(\fR\adetails\x12\x16\n" +
 	"\x06leader\x18\x04 \x01(\tR\x06leaderB\t\n" +
-	"\aoutcome\"\xeb\x1c\n" +
+	"\aoutcome\"\x86\x1d\n" +
 	"\aRefusal\x129\n" +
 	"\ainvalid\x18\x01 \x01(\v2\x1d.anabranch.v1.Refusal.InvalidH\x00R\ainvalid\x12O\n" +
 	"\x0fwrong_revisions\x18\x02 \x01(\v2$.anabranch.v1.Refusal.WrongRevisionsH\x00R\x0ewrongRevisions\x12A\n" +
@@ -4946,11 +4956,12 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\tNotLeader\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\x1a\x1f\n" +
 	"\tNotMember\x12\x12\n" +
-	"\x04node\x18\x01 \x01(\x04R\x04node\x1az\n" +
+	"\x04node\x18\x01 \x01(\x04R\x04node\x1a\x94\x01\n" +
 	"\fRegionsShort\x12\x16\n" +
 	"\x06wanted\x18\x01 \x01(\rR\x06wanted\x12\x18\n" +
 	"\areached\x18\x02 \x01(\rR\areached\x128\n" +
-	"\bappended\x18\x03 \x01(\v2\x1c.anabranch.v1.AppendResponseR\bappended\x1aF\n" +
+	"\bappended\x18\x03 \x01(\v2\x1c.anabranch.v1.AppendResponseR\bappended\x12\x18\n" +
+	"\amissing\x18\x04 \x03(\tR\amissing\x1aF\n" +
 	"\n" +
 	"ClockFault\x12\x19\n" +
 	"\bahead_ms\x18\x01 \x01(\x04R\aaheadMs\x12\x1d\n" +
@@ -4978,7 +4989,7 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\x06wanted\x18\x03 \x01(\x04R\x06wanted\x12\x12\n" +
 	"\x04held\x18\x04 \x01(\x04R\x04held\x12\x14\n" +
 	"\x05asked\x18\x05 \x03(\tR\x05askedB\b\n" +
-	"\x06reason\"\xc6\b\n" +
+	"\x06reason\"\xe1\b\n" +
 	"\vReadRequest\x12\x18\n" +
 	"\x06stream\x18\x01 \x01(\tH\x00R\x06stream\x12\x1c\n" +
 	"\bcategory\x18\x02 \x01(\tH\x00R\bcategory\x121\n" +
@@ -5003,8 +5014,8 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\x0ewith_conflicts\x18\x12 \x01(\bR\rwithConflicts\x12\x12\n" +
 	"\x04runs\x18\x13 \x01(\bR\x04runs\x12\x16\n" +
 	"\x06upcast\x18\x14 \x01(\bR\x06upcast\x12!\n" +
-	"\fwith_sources\x18\x15 \x01(\bR\vwithSources\x12+\n" +
-	"\x11payloads_required\x18\x17 \x01(\bR\x10payloadsRequired\x12\x1f\n" +
+	"\fwith_sources\x18\x15 \x01(\bR\vwithSources\x120\n" +
+	"\x11payloads_required\x18\x17 \x01(\bH\x02R\x10payloadsRequired\x88\x01\x01\x12\x1f\n" +
 	"\vwith_cursor\x18\x18 \x01(\bR\n" +
 	"withCursor\x12\x1f\n" +
 	"\vwith_copies\x18\x19 \x01(\bR\n" +
@@ -5016,7 +5027,8 @@ const file_anabranch_v1_events_proto_rawDesc = "" +
 	"\x05Start\x1a\x05\n" +
 	"\x03EndB\b\n" +
 	"\x06targetB\x06\n" +
-	"\x04from\"\xb7\x01\n" +
+	"\x04fromB\x14\n" +
+	"\x12_payloads_required\"\xb7\x01\n" +
 	"\x06Filter\x12\x14\n" +
 	"\x05types\x18\x01 \x03(\tR\x05types\x12'\n" +
 	"\x0fstream_prefixes\x18\x02 \x03(\tR\x0estreamPrefixes\x12'\n" +

@@ -27,7 +27,7 @@ async fn the_guide_is_true_and_rules_delete_by_themselves() {
     client.append("sensor-1", vec![event("Read"); 103]).await.unwrap();
     client.append("tick-1", event("Ticked")).await.unwrap();
     at(&eu, "groups create clock --category tick");
-    at(&eu, "retention set --category tick --max-age 1ms");
+    at(&eu, "retention set --category tick --max-age 1ms --yes");
     eventually("the oldest readings go", || {
         at(&eu, "read --stream sensor-1").lines().count() == 100
     });
@@ -217,7 +217,7 @@ async fn an_import_deletes_nothing_and_keeps_streams_closed() {
         "append a-1 Newer",
         "append a-2 Old",
         "delete a-2 --tombstone",
-        "retention set --category a --max-events 5",
+        "retention set --category a --max-events 5 --yes",
     ] {
         at(&old, command);
     }
@@ -249,7 +249,7 @@ fn a_rule_keeps_the_winner_of_a_conflict_as_long_as_the_loser() {
     at(&us, "append seat-1 Eve");
     eu.start();
     agree(&eu);
-    at(&us, "retention set --category seat --max-events 1");
+    at(&us, "retention set --category seat --max-events 1 --yes");
     let has = |region, kind: &str| at(region, "read --category seat").contains(kind);
     for region in [&eu, &us] {
         eventually("the rule applies", || !has(region, "Old"));
@@ -271,8 +271,8 @@ fn define(region: &Region, category: &str, version: u32, kind: &str) -> Result<S
 fn idle_streams_expire_with_their_aggregates_but_never_beside_a_bounded_counter() {
     let (_dir, [eu, us]) = two_regions();
     define(&eu, "seats", 1, "bounded-counter").unwrap();
-    refused(&eu, "retention set --category seats --max-idle 1s", "has a bounded counter");
-    at(&eu, "retention set --category shelf --max-idle 1s");
+    refused(&eu, "retention set --category seats --max-idle 1s --yes", "has a bounded counter");
+    at(&eu, "retention set --category shelf --max-idle 1s --yes");
     assert!(define(&eu, "shelf", 1, "bounded-counter").unwrap_err().contains("expire"));
     define(&eu, "shelf", 1, "pn-counter").unwrap();
     at(&eu, "retention clear --category shelf");
@@ -280,8 +280,8 @@ fn idle_streams_expire_with_their_aggregates_but_never_beside_a_bounded_counter(
     define(&eu, "cart", 1, "pn-counter").unwrap();
     at(&eu, "aggregate do cart-1 n+=2");
     at(&eu, "aggregate do cart-1 n+=3");
-    refused(&eu, "retention set --category cart --max-idle 1s --max-events 5", "has aggregates");
-    at(&eu, "retention set --category cart --max-idle 1s");
+    refused(&eu, "retention set --category cart --max-idle 1s --max-events 5 --yes", "has aggregates");
+    at(&eu, "retention set --category cart --max-idle 1s --yes");
     assert_eq!(at(&eu, "retention list"), "rules: 1\ncategory cart: max-idle 1s\n");
     refused(&eu, "delete cart-1 --before 1", "has aggregates");
     for region in [&eu, &us] {

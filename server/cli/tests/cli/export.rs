@@ -344,7 +344,7 @@ async fn the_page_shows_what_happens_and_reads_select_by_time() {
 fn a_log_topic_keeps_its_partitions_when_its_events_are_deleted() {
     let (dir, old) = one_region();
     at(&old, "kafka create clicks --partitions 3");
-    at(&old, "retention set --category clicks --max-events 1");
+    at(&old, "retention set --category clicks --max-events 1 --yes");
     eventually("retention has deleted", || {
         at(&old, "read --stream clicks-partitions").lines().count() == 1
     });

@@ -373,10 +373,10 @@ fn a_page_ends_before_a_withheld_payload_and_the_next_one_names_the_holders() {
     insist(&eu, "k2", "patient-1", named);
     agree(&regions[0]);
 
-    let placeholder = &us.get("categories/patient").json(200)["events"][1];
+    let placeholder = &us.get("categories/patient?payloads_required=false").json(200)["events"][1];
     assert_eq!(placeholder["type"], "$withheld");
     assert_eq!(placeholder["data"], json!({ "type": "Named", "regions": ["eu"] }));
-    let path = "categories/patient?payloads_required=true&wait_ms=60000";
+    let path = "categories/patient?wait_ms=60000";
     let page = us.get(path).json(200);
     assert_eq!((page["events"].as_array().unwrap().len(), &page["more"]), (1, &json!(true)));
     let next = format!("{path}&cursor={}", page["cursor"].as_str().unwrap());

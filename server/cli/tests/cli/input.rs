@@ -223,7 +223,7 @@ fn at_a_terminal_retention_asks_before_it_deletes() {
     let set = |flags: &str, answer: &str| {
         at_terminal(&region.endpoint, &format!("retention set {flags}"), answer)
     };
-    let said = set("--category a --max-events 1 --max-age 59m", "\n");
+    let said = set("--category a --max-events 1 --max-age 59minutes", "\n");
     assert!(said.contains("deletes 2 of the 4 events") && said.contains("59 minutes"), "{said}");
     assert!(set("--stream a-2 --max-age 1ms", "n\n").contains("deletes 1 of the 1 events"));
     assert_eq!(at(&region, "retention list"), "rules: 0\n");

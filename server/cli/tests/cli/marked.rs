@@ -89,7 +89,7 @@ async fn no_excluded_region_has_a_marked_payload_after_a_join_and_a_restore() {
     let regions: [(_, _, &[&str]); 4] =
         [("asia", asia, &[FREE]), ("ch", ch, &ALL), ("eu", eu, &ALL), ("us", us, &[FREE])];
     for (name, mut region, wanted) in regions {
-        let events = at(&region, "read --stream patient-1 --json");
+        let events = at(&region, "read --stream patient-1 --json --payloads-required=false");
         let withheld = events.lines().filter(|line| line.contains("$withheld")).count();
         assert_eq!((events.lines().count(), withheld), (5, ALL.len() - wanted.len()), "{name}");
         let answers = marks(&at(&region, "read --all --json"));

@@ -218,24 +218,24 @@ async fn a_hold_by_hand_outlives_a_restart() {
 }
 
 #[test]
-fn a_revocation_or_a_deletion_says_if_it_stays_in_one_region() {
+fn a_revocation_or_a_deletion_fails_if_it_stays_in_one_region() {
     let (_dir, [eu, mut us]) = two_regions();
-    let warnings = |command: &str| {
+    let code = |command: &str| {
         let output = run(command.split(' ').chain(["-e", &eu.endpoint]));
-        assert!(output.status.success());
-        text(&output.stderr).matches("only one region has this change").count()
+        assert!(output.status.success() || text(&output.stderr).contains("missing: us"));
+        output.status.code().unwrap()
     };
     at(&eu, "access allow temps read,append copy --regions 2");
     assert!(at(&us, "access list").contains("temps"));
-    assert_eq!(warnings("access revoke temps read copy"), 0);
+    assert_eq!(code("access revoke temps read copy"), 0);
     at(&eu, "append copy-1 Added");
     refused(&eu, "delete copy-1 --regions 3", "the change is made, but only 2 of 2 regions");
     us.kill();
     at(&eu, "append copy-1 Added");
     assert_eq!(
         ["access revoke temps append copy", "delete copy-1", "access allow temps read copy"]
-            .map(warnings),
-        [1, 1, 0]
+            .map(code),
+        [3, 3, 0]
     );
 }
 

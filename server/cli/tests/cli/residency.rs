@@ -113,7 +113,7 @@ fn an_import_gives_no_payload_more_holders() {
     assert!(at(&new_eu, &import).starts_with("2 events added"));
     assert!(at(&new_eu, &import).starts_with("0 events added"));
     assert!(at(&new_eu, "read --stream patient-1").contains("Ada"));
-    shows(&new_us, "read --stream patient-1", "Named  (withheld; held in eu)");
+    shows(&new_us, "read --stream patient-1 --payloads-required=false", "Named  (withheld; held in eu)");
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn parking_names_the_waiver_and_lost_events_are_recovered_only_by_holders() {
     at(&eu, "residency set scan eu --wait=60");
     ch.kill();
     at(&eu, "append patient-1 Named");
-    shows(&us, "read --stream patient-1", "withheld");
+    shows(&us, "read --stream patient-1 --payloads-required=false", "withheld");
     us.kill();
     at(&eu, r#"append patient-2 Named --data "Bob""#);
     refused(&eu, "residency set note eu --wait=1", "ch, us may still append without it");
@@ -141,7 +141,7 @@ fn parking_names_the_waiver_and_lost_events_are_recovered_only_by_holders() {
     fs::write(&definition, "category = 'patient'\nversion = 1\nfields.n = 'pn-counter'").unwrap();
     at(&ch, &format!("aggregate define {}", definition.display()));
     at(&ch, "groups create care --category patient");
-    for read in ["read --all --payloads-required", "aggregate get patient-1", "groups consume care"]
+    for read in ["read --all", "aggregate get patient-1", "groups consume care"]
     {
         refused(&ch, read, "ask one of their holders: eu");
     }
@@ -182,7 +182,7 @@ fn only_a_holder_inherits_an_open_prepare() {
 fn miss([ch, eu, us]: &mut [Region; 3], stream: &str) {
     ch.kill();
     at(eu, &format!(r#"append {stream} Named --data "Ada""#));
-    let read = format!("read --stream {stream}");
+    let read = format!("read --stream {stream} --payloads-required=false");
     shows(us, &read, "withheld");
     eu.kill();
     ch.spawn(anabranch::<&str>([]));

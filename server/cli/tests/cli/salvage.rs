@@ -65,7 +65,7 @@ async fn a_whole_node_gives_the_lines_of_its_export() {
     agree(eu);
     at(eu, "forget grace");
     at(eu, "delete note-1");
-    at(eu, "retention set --category clicks --max-events 1");
+    at(eu, "retention set --category clicks --max-events 1 --yes");
     eventually("retention has deleted", || {
         at(eu, "read --stream clicks-partitions").lines().count() == 1
     });

@@ -50,7 +50,7 @@ pub fn pack(site: &mut Site, archive: &Path, more: &[&str]) {
 }
 
 pub fn save_answers(site: &Site, questions: &[&str]) {
-    let answers = BTreeMap::from_iter(questions.iter().map(|line| (line, site.done(line))));
+    let answers = BTreeMap::from_iter(questions.iter().map(|line| (line, site.done(&as_asked(line)))));
     fs::write(site.path("answers"), serde_json::to_vec(&answers).unwrap()).unwrap();
 }
 
@@ -125,12 +125,18 @@ fn extends(new: &Value, old: &Value) -> bool {
     }
 }
 
+/// Returns a recorded question as today's command line has to ask it.
+pub fn as_asked(line: &str) -> String {
+    let line = line.replace("classes list", "homes list");
+    line.replace("read --all", "read --all --payloads-required=false")
+}
+
 /// Checks that running nodes give the recorded answers.
 pub fn compare(site: &Site, release: &Path) {
     let answers = fs::read(site.path("answers")).unwrap();
     let answers: BTreeMap<String, String> = serde_json::from_slice(&answers).unwrap();
     for (line, old) in answers {
-        let line = line.replace("classes list", "homes list");
+        let line = as_asked(&line);
         eventually(|| {
             let mut new = parts(&site.run(&line)?).into_iter();
             let differs = |old: Value| {

@@ -184,7 +184,7 @@ async fn with_wages([eu, us]: [crate::region::Region; 2]) -> [Node; 2] {
     eu.done("append wageslips-9 Paid");
     eu.done("delete wageslips-9");
     eu.done("groups create payers --category wages");
-    eu.done("retention set --category wageslips --max-events 5");
+    eu.done("retention set --category wageslips --max-events 5 --yes");
     eu.await_done("homes declare wages eu");
     eu.await_done("residency set wagesheets eu");
     [eu, us]
@@ -288,7 +288,7 @@ async fn each_verb_is_enough_for_its_work() {
         ("consume", "groups create billing --category orders --count-losers"),
         ("consume", "groups consume billing --limit 1"),
         ("operate", "groups describe billing"),
-        ("delete", "retention set --category orders --max-events 5"),
+        ("delete", "retention set --category orders --max-events 5 --yes"),
         ("delete", "delete orders-1"),
     ] {
         let other = if user == "append" { "delete" } else { "append" };

@@ -14,8 +14,10 @@ async fn add_users(node: &Node) {
 }
 
 async fn lock_out(node: &Node) {
-    node.done("access remove user eve");
-    node.root().change_access([password("bob", NEW_PASSWORD)]).await.unwrap();
+    // The changes are made, whether or not another region confirms them.
+    node.run("access remove user eve");
+    let changed = node.root().change_access([password("bob", NEW_PASSWORD)]).await;
+    assert!(matches!(changed, Ok(()) | Err(anabranch_client::ReadError::Unconfirmed(_))));
     node.user("mallory", &["read *"]).await;
 }
 

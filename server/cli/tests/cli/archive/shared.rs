@@ -175,7 +175,7 @@ async fn without_the_archive_and_its_index_a_node_checks_conditions_and_reads_re
     fill(&eu, &["old"; 9]).await;
     at(&eu, "retention set --category old --max-age 1s --yes");
     eventually("they expire", || at(&eu, "read --category old").is_empty());
-    at(&eu, "retention set --category old --max-age 30days");
+    at(&eu, "retention set --category old --max-age 30days --yes");
     fill(&eu, &["middle"; 24]).await;
     // The global order begins with its last 1,024 events.
     client("eu", &eu).append("filler-1", vec![event("Noted"); 1_100]).await.unwrap();

@@ -23,7 +23,7 @@ async fn only_the_readers_that_retention_has_overtaken_have_a_gap() {
     at(&eu, "groups consume current --limit 9");
     at(&eu, "groups savepoint current late");
     let (_, late) = client.read_category("sensor").collect_with_cursor().await.unwrap();
-    at(&eu, "retention set --category sensor --max-events 2");
+    at(&eu, "retention set --category sensor --max-events 2 --yes");
     eventually("the gap is shown", || at(&eu, "workers").contains("groups accept-gap absent"));
     assert_eq!(
         at(&eu, "groups list")
@@ -79,8 +79,8 @@ async fn a_subscription_can_get_truncations_and_expiries_as_events() {
     };
     let subscriptions = ["cart", "tab", "log"].map(follow);
     client.truncate("cart-1", 3).await.unwrap();
-    at(&eu, "retention set --category tab --max-idle 1s");
-    at(&eu, "retention set --category log --max-age 1s");
+    at(&eu, "retention set --category tab --max-idle 1s --yes");
+    at(&eu, "retention set --category log --max-age 1s --yes");
     let mut got = Vec::new();
     for mut subscription in subscriptions {
         let one = timeout(SOON, subscription.next_event()).await.unwrap().unwrap().unwrap();

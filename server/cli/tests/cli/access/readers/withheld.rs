@@ -30,19 +30,9 @@ fn is_whole(_: Way, read: &Result<String, String>) -> bool {
 
 fn is_withheld(way: Way, read: &Result<String, String>) -> bool {
     match way {
-        Way::Group { .. } | Way::Lane | Way::Persistent | Way::HttpGroup => {
-            read.as_ref().is_err_and(|error| error.contains("holders: eu"))
-        }
         Way::Export(_) => read.as_ref().is_err_and(|error| error.contains("held in eu")),
         Way::Kafka => read.as_ref().is_ok_and(|all| words(all) == WORDS[1..]),
-        _ => read.as_ref().is_ok_and(|all| {
-            // These ways return payloads alone.
-            let sign = match way {
-                Way::Native(..) | Way::Annotated => r#"{"type":"open","regions":["eu"]}"#,
-                _ => "$withheld",
-            };
-            words(all) == WORDS[1..] && all.contains(sign)
-        }),
+        _ => read.as_ref().is_err_and(|error| error.contains("holders: eu")),
     }
 }
 
