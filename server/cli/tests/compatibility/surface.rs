@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use serde_json::{Deserializer, Value};
 
 use crate::facts::Facts;
-use crate::folders::QUESTIONS;
+use crate::folders::{QUESTIONS, as_asked};
 use crate::site::Site;
 
 /// Questions whose answers change from run to run.
@@ -167,7 +167,7 @@ pub fn outputs(site: &Site) -> Facts {
 }
 
 fn add_output(facts: &mut Facts, site: &Site, line: &str) {
-    let output = site.done(line);
+    let output = site.done(&as_asked(line));
     for value in Deserializer::from_str(&output).into_iter::<Value>().map_while(Result::ok) {
         facts.add_shape(line, "", &value);
     }
