@@ -100,7 +100,7 @@ def a_gap_is_shown_until_a_rebuild_and_truncations_are_applied(bench: Bench, kin
     for note in ["two", "three"]:
         bench.append(note)
     current.has("one", "two", "three")
-    bench.must("retention", "set", "--category", bench.category, "--max-events=1")
+    bench.must("retention", "set", "--category", bench.category, "--max-events=1", "--yes")
     current.has("one", "two", "three", "before 2")
     current.is_well()
     for _ in range(2):

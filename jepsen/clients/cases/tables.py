@@ -242,7 +242,7 @@ class Drill:
         assert self.database.ask("eu", "CREATE VIEW top AS SELECT stream FROM budget; TRUNCATE budget")
         self.equal("is filled again after TRUNCATE", "eu")
         assert self.database.ask("eu", "SELECT count(*) > 1 FROM top") == "t\n"
-        store.must("eu", "retention", "set", "--category=budget", "--max-idle=1s")
+        store.must("eu", "retention", "set", "--category=budget", "--max-idle=1s", "--yes")
         eventually("all budgets expire", lambda: not store.rows("eu"), pause=1)
         self.equal("loses the expired budgets", "eu")
 

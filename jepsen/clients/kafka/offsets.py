@@ -66,7 +66,7 @@ def the_first_offset_is_that_of_a_record(world: World) -> str:
     us.anabranch("delete", "expiring-1", "--before", "2")
     assert fetch(us, "expiring", partition, 0)[:3] == (0, 2, 3)
     assert first() == 2
-    us.anabranch("retention", "set", "--category", "expiring", "--max-age", "1s")
+    us.anabranch("retention", "set", "--category", "expiring", "--max-age", "1s", "--yes")
     eventually("retention has emptied the partition", lambda: first() == 3)
     with closing(us.consumer("never-joined", enable_partition_eof=True)) as consumer:
         consumer.assign([TopicPartition("expiring", partition, 0)])

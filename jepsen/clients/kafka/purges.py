@@ -53,7 +53,7 @@ def a_purge_changes_no_offset(_: World) -> str:
         segments = set((data / "shard-0/log").glob("0*"))
         assert segments
         filler = eu.create("filler")
-        eu.anabranch("retention", "set", "--category", filler, "--max-age", "1s")
+        eu.anabranch("retention", "set", "--category", filler, "--max-age", "1s", "--yes")
 
         def is_purged() -> bool:
             eu.write(filler, numbered("filler", 2000))
