@@ -300,7 +300,7 @@ fn a_backup_is_not_begun_in_an_empty_mount_point() {
 fn a_restore_that_is_killed_in_its_first_moments_can_be_repeated() {
     let (dir, mut eu) = one_region();
     let place = place_in(dir.path());
-    at(&eu, &format!("backup create {place}"));
+    at(&eu, &format!("backup create --new {place}"));
     destroy(&mut eu);
     // The key's command kills the restore, once.
     let killed = dir.path().join("killed");

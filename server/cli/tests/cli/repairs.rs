@@ -303,7 +303,7 @@ async fn lost_with_a_backup(waiting: &[u8]) -> (TempDir, Region, String) {
     for seat in waiting {
         hold(&before, *seat, Duration::from_secs(8)).await.unwrap();
     }
-    at(&eu, &format!("backup create {place}"));
+    at(&eu, &format!("backup create --new {place}"));
     destroy(&mut eu);
     (dir, eu, format!("restore {place} --as installation"))
 }
