@@ -18,8 +18,15 @@ const BIRTH_WITHIN: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Beginning of the paths with which operators find out what is wrong.
 const OF_OPERATORS: &str = "/anabranch.v1.Cluster/";
-/// Calls by which lost events are recovered from a removed region. Of the reads, it answers only those with sources.
-const OF_RECOVERY: [&str; 2] = ["/anabranch.v1.Events/Read", "/anabranch.v1.Access/Explain"];
+/// Calls by which a recovery or an export gets the events and the settings of a removed region. Of the reads, it answers
+/// only those with sources.
+const OF_RECOVERY: [&str; 5] = [
+    "/anabranch.v1.Events/Read",
+    "/anabranch.v1.Access/Explain",
+    "/anabranch.v1.Access/List",
+    "/anabranch.v1.Classes/Get",
+    "/anabranch.v1.Residency/List",
+];
 
 /// Checks that the node may answer a call to `path`. Clients take each refusal to another node.
 pub(super) async fn check(gateway: &Gateway, path: &str) -> Result<(), Status> {

@@ -39,7 +39,11 @@ impl Partitions {
         let mut lines = Vec::new();
         for (name, unix_ms) in self.0 {
             let Some(homed) = client.homes().get(&name).await? else { continue };
-            let partitions = length(client, &topic_stream(&name)).await?;
+            // A removed region answers only reads with sources.
+            let last =
+                client.read_stream(topic_stream(&name)).with_sources().payloads_required(false);
+            let last = last.backwards().limit(1).collect().await?.pop();
+            let partitions = last.map_or(0, |last| last.revision + 1);
             lines.extend(
                 (partitions > 0).then(|| line(&name, unix_ms, &homed.home.region, partitions)),
             );

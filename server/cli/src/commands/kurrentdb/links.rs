@@ -37,6 +37,7 @@ impl<'a> Pins<'a> {
         let read = self
             .client
             .read_stream(stream)
+            .with_sources()
             .payloads_required(false)
             .from(From::Revision(revision))
             .limit(1);
