@@ -107,7 +107,7 @@ def check_missing_payloads(folder: str, answers: "Answers") -> None:
         regions.eventually("all have the rule", lambda: cluster.anabranch("eu", *rule).returncode == 0)
         cluster.kill("ch")
         cluster.must("eu", "append", "patient-1", "Named")
-        regions.eventually("us has the event", lambda: "withheld" in cluster.must("us", "read", "--all"))
+        regions.eventually("us has the event", lambda: "withheld" in cluster.must("us", "read", "--all", "--payloads-required=false"))
         cluster.kill("eu")
         cluster.start_node("ch", 1)
         answers.check("payloads-missing", "imports wait for the payload of eu/…; eu may have it")
