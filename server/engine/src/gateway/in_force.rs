@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout_at};
 use super::append::with_margin;
 use super::{Append, Call, Gateway};
 
-/// Longest wait, unless the caller gives one. Clients give an attempt 4 s.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
+/// Longest wait, unless the caller gives one. The Rust client gives an attempt 3 s.
+const CONFIRMED_WITHIN: Duration = Duration::from_millis(2_500);
 
 /// Regions that an append waits for.
 pub struct Confirmation {

@@ -155,17 +155,13 @@ impl NodeTime {
             Verdict::WentBack => format!("this node's wall clock has gone back, {WAITS}"),
             Verdict::Stepped => {
                 "this node's wall clock has jumped by less than a minute, so timers may be late by \
-                                 that much; `anabranch confirm-clock` ends that at once"
+                 that much; `anabranch confirm-clock` ends that at once"
                     .to_owned()
             }
-            Verdict::Trusted => self.with(|keeper, now| {
-                keeper.against(now).find_map(|(teller, _)| match teller {
-                    Teller::Node(node) => {
-                        Some(format!("the wall clock of node {node} shows another time"))
-                    }
-                    Teller::Region(_) => None,
-                })
-            })??,
+            Verdict::Trusted => {
+                let node = self.with(|keeper, now| keeper.differing_node(now))??;
+                format!("the wall clock of node {node} shows another time")
+            }
         };
         Some(format!("{problem} (docs/runbooks/clock.md)"))
     }

@@ -71,7 +71,9 @@ impl Kept {
 
 #[derive(Debug)]
 struct Heard {
-    /// Offset of the wall clock, if that is steady.
+    /// Offset of the wall clock.
+    wall_ms: Option<i64>,
+    /// The same, if that clock is steady.
     steady_ms: Option<i64>,
     kept: Option<Kept>,
     at: Duration,
@@ -129,11 +131,12 @@ impl Keeper {
 
     /// Takes an answer that was given at `at` of the monotonic clock. It is `None` from a node that tells no time.
     pub(super) fn hear(&mut self, teller: Teller, told: Option<Told>, at: Duration) {
-        let steady_ms = told.filter(|told| told.is_steady).map(|told| offset_ms(told.wall_ms, at));
+        let wall_ms = told.map(|told| offset_ms(told.wall_ms, at));
+        let steady_ms = wall_ms.filter(|_| told.is_some_and(|told| told.is_steady));
         let kept = told.and_then(|told| told.count).map(|Count { unix_ms, since_ms, support }| {
             Kept { offset_ms: offset_ms(unix_ms, at), since_ms, support }
         });
-        self.heard.insert(teller, Heard { steady_ms, kept, at });
+        self.heard.insert(teller, Heard { wall_ms, steady_ms, kept, at });
     }
 
     pub(super) fn tell(&mut self, now: Reading) -> Told {
@@ -180,6 +183,14 @@ impl Keeper {
         let steady = self.heard.iter().filter_map(|(teller, one)| Some((teller, one.steady_ms?)));
         let others = steady.filter(move |(_, offset)| !self.agree(*offset, now.offset_ms()));
         others.map(move |(teller, offset)| (teller, now.offset_ms().saturating_sub(offset)))
+    }
+
+    /// Returns a voter whose wall clock shows another time than this one.
+    pub(super) fn differing_node(&self, now: Reading) -> Option<u64> {
+        self.heard.iter().find_map(|(teller, one)| match teller {
+            Teller::Node(node) if !self.agree(one.wall_ms?, now.offset_ms()) => Some(*node),
+            _ => None,
+        })
     }
 
     /// Returns the counts of others that have support beyond one clock, each with true if another region keeps it.
