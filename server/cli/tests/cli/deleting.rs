@@ -280,7 +280,11 @@ fn idle_streams_expire_with_their_aggregates_but_never_beside_a_bounded_counter(
     define(&eu, "cart", 1, "pn-counter").unwrap();
     at(&eu, "aggregate do cart-1 n+=2");
     at(&eu, "aggregate do cart-1 n+=3");
-    refused(&eu, "retention set --category cart --max-idle 1s --max-events 5 --yes", "has aggregates");
+    refused(
+        &eu,
+        "retention set --category cart --max-idle 1s --max-events 5 --yes",
+        "has aggregates",
+    );
     at(&eu, "retention set --category cart --max-idle 1s --yes");
     assert_eq!(at(&eu, "retention list"), "rules: 1\ncategory cart: max-idle 1s\n");
     refused(&eu, "delete cart-1 --before 1", "has aggregates");

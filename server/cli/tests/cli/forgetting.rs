@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anabranch_client::event;
+use anabranch_client::{AppendError, event};
 use anabranch_core::EventId;
 use serde_json::Value;
 
@@ -188,7 +188,8 @@ async fn keys_outlive_their_region_and_a_retry_is_recognised_in_another() {
         let refused = in_us.append(stream, other).await.unwrap_err();
         assert!(refused.to_string().contains("belongs to an event of another append"), "{refused}");
     }
-    in_us.forget("p1").await.unwrap();
+    let unconfirmed = in_us.forget("p1").await.unwrap_err();
+    assert!(matches!(unconfirmed, AppendError::RegionsShort { .. }), "{unconfirmed}");
     for guess in ["Ada", "Eve"] {
         assert!(in_us.append("user-1", named(guess)).await.unwrap().dots().eq(first.dots()));
     }

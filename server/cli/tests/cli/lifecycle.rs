@@ -55,6 +55,12 @@ pub fn refused(region: &Region, command: &str, words: &str) {
     assert!(said.contains(words), "{said}");
 }
 
+/// Runs a command whose change is stored, but cannot reach the regions that it needs.
+#[track_caller]
+pub fn stored_alone(region: &Region, command: &str) {
+    refused(region, command, "not in force yet");
+}
+
 pub fn agree(region: &Region) {
     eventually("all regions hold the same events", || {
         run(["verify", "--wait", "10", "--endpoint", &region.endpoint])

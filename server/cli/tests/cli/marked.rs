@@ -92,7 +92,7 @@ async fn no_excluded_region_has_a_marked_payload_after_a_join_and_a_restore() {
         let events = at(&region, "read --stream patient-1 --json --payloads-required=false");
         let withheld = events.lines().filter(|line| line.contains("$withheld")).count();
         assert_eq!((events.lines().count(), withheld), (5, ALL.len() - wanted.len()), "{name}");
-        let answers = marks(&at(&region, "read --all --json"));
+        let answers = marks(&at(&region, "read --all --json --payloads-required=false"));
         at(&region, &format!("backup create --new {}", backup(name).display()));
         assert_eq!(region.stop(), Some(0));
         let files = marks_below(&region.data());

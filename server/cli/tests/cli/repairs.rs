@@ -222,7 +222,10 @@ fn a_revocation_or_a_deletion_fails_if_it_stays_in_one_region() {
     let (_dir, [eu, mut us]) = two_regions();
     let code = |command: &str| {
         let output = run(command.split(' ').chain(["-e", &eu.endpoint]));
-        assert!(output.status.success() || text(&output.stderr).contains("missing: us"));
+        assert!(
+            output.status.success() || text(&output.stderr).contains("missing: us"),
+            "{output:?}"
+        );
         output.status.code().unwrap()
     };
     at(&eu, "access allow temps read,append copy --regions 2");

@@ -113,7 +113,11 @@ fn an_import_gives_no_payload_more_holders() {
     assert!(at(&new_eu, &import).starts_with("2 events added"));
     assert!(at(&new_eu, &import).starts_with("0 events added"));
     assert!(at(&new_eu, "read --stream patient-1").contains("Ada"));
-    shows(&new_us, "read --stream patient-1 --payloads-required=false", "Named  (withheld; held in eu)");
+    shows(
+        &new_us,
+        "read --stream patient-1 --payloads-required=false",
+        "Named  (withheld; held in eu)",
+    );
 }
 
 #[test]
@@ -141,8 +145,7 @@ fn parking_names_the_waiver_and_lost_events_are_recovered_only_by_holders() {
     fs::write(&definition, "category = 'patient'\nversion = 1\nfields.n = 'pn-counter'").unwrap();
     at(&ch, &format!("aggregate define {}", definition.display()));
     at(&ch, "groups create care --category patient");
-    for read in ["read --all", "aggregate get patient-1", "groups consume care"]
-    {
+    for read in ["read --all", "aggregate get patient-1", "groups consume care"] {
         refused(&ch, read, "ask one of their holders: eu");
     }
 
@@ -285,7 +288,7 @@ fn each_holder_brings_its_payloads_back_after_all_regions_were_lost() {
     at(&us, "regions rebuild eu --within 60");
     agree(&us);
     for (region, own, other) in [(&eu, "Ada", "Bob"), (&us, "Bob", "Ada")] {
-        let all = at(region, "read --all");
+        let all = at(region, "read --all --payloads-required=false");
         assert!(all.contains(own) && !all.contains(other) && !all.contains("Lost"), "{all}");
     }
 

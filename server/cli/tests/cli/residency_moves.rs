@@ -20,7 +20,10 @@ fn types(region: &Region, stream: &str) -> Vec<String> {
         let event: serde_json::Value = serde_json::from_str(line).unwrap();
         event["type"].as_str().unwrap().to_owned()
     };
-    at(region, &format!("read --stream {stream} --json --payloads-required=false")).lines().map(kind).collect()
+    at(region, &format!("read --stream {stream} --json --payloads-required=false"))
+        .lines()
+        .map(kind)
+        .collect()
 }
 
 #[test]

@@ -126,7 +126,7 @@ async fn a_timer_keeps_to_schemas_subjects_residency_and_tombstones() {
     assert_eq!(Vec::from_iter(loans.iter().map(|one| &one.payload)), ["a-secret-of-a-person"]);
     assert_eq!(read(&in_eu, "sum-1").await.len(), 1, "it was checked when it was scheduled");
     assert_eq!(state(&in_eu, "loan-1", "b").await, Some(TimerState::Dropped));
-    assert_eq!(state(&in_eu, "closed-1", "a").await, Some(TimerState::Dropped));
+    assert_eq!(state(&in_eu, "closed-1", "a").await, Some(TimerState::Cancelled));
     assert!(!is_in_log(eu, "a-secret-of-a-person"));
     assert!(is_in_log(eu, "a-resident-payload") && !is_in_log(us, "a-resident-payload"));
 }

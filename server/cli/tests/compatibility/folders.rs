@@ -50,7 +50,8 @@ pub fn pack(site: &mut Site, archive: &Path, more: &[&str]) {
 }
 
 pub fn save_answers(site: &Site, questions: &[&str]) {
-    let answers = BTreeMap::from_iter(questions.iter().map(|line| (line, site.done(&as_asked(line)))));
+    let answers =
+        BTreeMap::from_iter(questions.iter().map(|line| (line, site.done(&as_asked(line)))));
     fs::write(site.path("answers"), serde_json::to_vec(&answers).unwrap()).unwrap();
 }
 

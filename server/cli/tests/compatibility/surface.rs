@@ -64,7 +64,7 @@ pub fn flags() -> Facts {
                 arguments += 1;
                 facts.add(&subject, format!("#{arguments}"));
                 add_notes(&mut facts, &subject, &format!("#{arguments}"), text);
-            } else if let Some(long) = names.split(' ').find(|name| name.starts_with("--")) {
+            } else if let Some(long) = names.split([' ', '[']).find(|name| name.starts_with("--")) {
                 facts.add(
                     &subject,
                     format!("{long}{}", if names.contains(" <") { "=" } else { "" }),

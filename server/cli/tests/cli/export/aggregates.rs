@@ -100,7 +100,7 @@ async fn bounded_counters_keep_their_values_after_retries_and_deletions() {
     at(&eu, "delete item-closed --tombstone");
     agree(&eu);
     link.cut();
-    at(&eu, "delete item-crossed");
+    crate::lifecycle::stored_alone(&eu, "delete item-crossed");
     operate(&us, "item-crossed", "left -= 2; sold += 2");
     for region in [&eu, &us] {
         let [add, take] = [20, -2].map(|by| Operation::increment("left", by));

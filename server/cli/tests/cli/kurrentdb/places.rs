@@ -46,7 +46,7 @@ async fn an_event_beside_a_deletion_keeps_its_stream_in_both_regions() {
     link.cut();
     us.append("cart-1", 1, "Added", "B").await.unwrap();
     eu.append("cart-1", 2, "Added", "A").await.unwrap();
-    eu.delete("cart-1").await.unwrap();
+    assert!(eu.delete("cart-1").await.unwrap_err().message().contains("missing: us"));
     link.heal();
     agree(&regions[0]);
     let next = || vec![new_event(3, "Added", "C")];

@@ -2,7 +2,7 @@
 
 use anabranch_client::{Client, Cursor, From, ReadError, event};
 
-use super::{agree, at, refused, try_at};
+use super::{agree, at, refused, stored_alone, try_at};
 use crate::anabranch;
 use crate::http::{Http, start};
 use crate::page::{blocks, run_block};
@@ -50,7 +50,7 @@ async fn a_caller_that_was_given_no_lost_event_continues_without_a_seal() {
     let file = |name: &str| dir.path().join(name).display().to_string();
     let eu = &regions[1];
     at(eu, "append visit-1 Seen");
-    at(eu, "delete visit-1");
+    stored_alone(eu, "delete visit-1");
     assert!(at(eu, "conflicts list").contains("seat-1"));
     let session = format!("--session {}", file("session"));
     for command in [
@@ -114,7 +114,7 @@ async fn a_caller_that_was_given_a_lost_event_learns_which_and_gives_it_up() {
     let session = reader.session().clone();
     let cursor = Cursor::decode(std::fs::read(file("orders.cursor")).unwrap().into()).unwrap();
     // This reader gets no lost event. But a lost deletion has hidden one that survives.
-    at(eu, "delete order-1");
+    stored_alone(eu, "delete order-1");
     at(eu, &format!("read --category order --type Paid --save-cursor {}", file("paid")));
     lose_eu(&mut regions);
 
@@ -175,7 +175,8 @@ async fn clients_leave_a_sealed_region_that_runs_again() {
     let first = moving().subscribe_stream("cart-1").start().next_event().await.unwrap().unwrap();
     assert_eq!(first.kind, "New");
 
-    assert!(at(eu, "read --stream cart-1").contains("Lost"), "an operator can still look");
+    refused(eu, "read --stream cart-1", "it is removed");
+    assert!(at(eu, "export -").contains("Lost"), "an operator can still look");
     assert_eq!(http_eu.post("give-up", "{}").json(503)["error"], "inactive");
     assert_eq!(http_eu.get("streams/cart-1/follow").json(503)["error"], "inactive");
 }

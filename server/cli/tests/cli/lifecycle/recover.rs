@@ -2,7 +2,7 @@
 
 use anabranch_client::{Appended, Client, EventId, ProducerId, event};
 
-use super::{at, try_at};
+use super::{at, stored_alone, try_at};
 use crate::forgetting::restart_with_master_key;
 use crate::region::{Region, eventually, two_regions};
 use crate::{anabranch, run, text};
@@ -135,7 +135,7 @@ async fn an_append_is_recovered_whole_or_not_at_all() {
     client.append("scan-1", event("Taken")).and("count-scans", event("Counted")).await.unwrap();
     transfer(&client, 3, None).await;
     at(eu, "append note-1 Noted");
-    at(eu, "delete note-1");
+    stored_alone(eu, "delete note-1");
     eu.kill();
     us.start();
     at(us, "regions remove eu --accept-loss test --lose-payloads");
@@ -171,7 +171,7 @@ fn the_operator_is_warned_of_a_lost_revocation_and_of_streams_that_went_on() {
     at(&eu, "append copy-1 Added --regions 2");
     at(&eu, "append copy-2 Added --regions 2");
     us.stop();
-    at(&eu, "access revoke temps read copy");
+    stored_alone(&eu, "access revoke temps read copy");
     at(&eu, "append copy-1 Lent");
     at(&eu, "append copy-2 Lent");
     eu.kill();

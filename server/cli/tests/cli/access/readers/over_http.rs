@@ -19,9 +19,25 @@ pub fn read(http: &Http, name: &str, target: Target, order: &str, mode: Mode) ->
         Mode::Backwards => "?limit=1000&direction=backwards&",
         Mode::Subscription => "/follow?",
     };
-    let mut reply = http.get(&format!("{path}{how}order={order}{filter}"));
-    ensure!(reply.status == 200, reply.text());
-    Ok(if mode == Mode::Subscription { reply.until("event: caught_up\n") } else { reply.text() })
+    let mut all = String::new();
+    let mut cursor = String::new();
+    loop {
+        let mut reply = http.get(&format!("{path}{how}order={order}{filter}{cursor}"));
+        ensure!(reply.status == 200, reply.text());
+        if mode == Mode::Subscription {
+            while !all.ends_with("event: caught_up\n") {
+                all += &reply.until("\n");
+                ensure!(!all.ends_with("event: failure\n"), reply.until("\n"));
+            }
+            return Ok(all);
+        }
+        let page = reply.json(200);
+        all += &page.to_string();
+        let Some(next) = page["cursor"].as_str().filter(|_| page["more"] == true) else {
+            return Ok(all);
+        };
+        cursor = format!("&cursor={next}");
+    }
 }
 
 pub fn group(http: &Http, category: &str) -> Result<String> {

@@ -32,6 +32,9 @@ fn is_withheld(way: Way, read: &Result<String, String>) -> bool {
     match way {
         Way::Export(_) => read.as_ref().is_err_and(|error| error.contains("held in eu")),
         Way::Kafka => read.as_ref().is_ok_and(|all| words(all) == WORDS[1..]),
+        Way::Console(..) => {
+            read.as_ref().is_ok_and(|all| words(all) == WORDS[1..] && all.contains("$withheld"))
+        }
         _ => read.as_ref().is_err_and(|error| error.contains("holders: eu")),
     }
 }
@@ -77,7 +80,7 @@ async fn check_both(master_key_command: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_way_shows_a_placeholder_or_refuses() {
+async fn every_way_stops_at_a_withheld_event() {
     check_both(&[]).await;
 }
 
