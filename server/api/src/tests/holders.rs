@@ -87,8 +87,9 @@ async fn a_rule_respects_earlier_events_and_waits_for_all_regions() {
     world.append(EU, append_of(vec![event("bed-1")])).await.unwrap();
     refused(world.set("b*", "eu", false).await, "bed-1 has events already");
     [ASIA, EU].into_iter().for_each(|other| world.cut(US, other));
-    world.set("bed", "eu", true).await.unwrap();
-    world.set("bed", "eu,asia", false).await.expect("a wider rule excludes no further region");
+    let misses_us = |set: Result<(), Status>| set.unwrap_err().message().contains("missing: us");
+    assert!(misses_us(world.set("bed", "eu", true).await));
+    assert!(misses_us(world.set("bed", "eu,asia", false).await), "it excludes no further region");
     refused(world.set("bed", "asia", false).await, "bed-1 has events already");
     let waits_for = async || {
         let listed = world.regions[EU].apis[0].list(Request::new(Default::default())).await;

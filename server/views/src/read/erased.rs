@@ -4,6 +4,8 @@ use anabranch_core::groups::{self, Outcome, Record};
 use anabranch_core::{EventRef, EventView, Origin, Region, Seq, rights, timer};
 use anabranch_log::store::PlacedEvent;
 
+use super::deleted::is_deleted;
+use super::groups::by_dots;
 use super::view::View;
 
 /// Returns true if an event holds a timer that has ended, and that a deletion of the timer's stream covers.
@@ -25,28 +27,33 @@ pub(super) fn may_quote(event: &EventRef<'_>) -> bool {
 }
 
 /// Removes from a change of rights the other operations, if it is deleted. Removes from a record of a consumer group the reasons
-/// of the failures that are over: a reason may quote its event, and a deletion ends the failure.
+/// for which deleted events have failed, because a reason may quote its event.
 #[inline]
 pub(super) fn without_erased(view: &impl View, mut one: PlacedEvent) -> PlacedEvent {
     if one.event.is_of_the_store()
-        && let Some(payload) = view.region(|region| erased(region, one.origin(), &one.event))
+        && view.region(|region| !region.retention().deleted().is_empty())
+        && let Some(payload) = erased(view, one.origin(), &one.event)
     {
         one.event.payload = payload;
     }
     one
 }
 
-fn erased(region: &Region, origin: &Origin, event: &EventView) -> Option<bytes::Bytes> {
-    let deleted = Some(region.retention().deleted()).filter(|deleted| !deleted.is_empty())?;
-    if *event.kind == *rights::EVENT_TYPE && deleted.has(&event.stream, origin, event.seq) {
+fn erased(view: &impl View, origin: &Origin, event: &EventView) -> Option<bytes::Bytes> {
+    if *event.kind == *rights::EVENT_TYPE
+        && view.region(|region| region.retention().deleted().has(&event.stream, origin, event.seq))
+    {
         return rights::without_other_fields(&event.payload).map(Into::into);
     }
     let name = groups::name_in(&event.stream)?;
     let mut settled = failures(&event.kind, &event.payload)?;
-    let group = region.groups().named(name).ok();
+    let failed = settled.iter().filter(|(_, outcome)| *outcome != Outcome::Done);
+    let failed = failed.map(|(receipt, _)| receipt.dot.clone()).collect();
+    // An event that cannot be read may be deleted.
+    let is_kept = by_dots(view.store(), failed, |one| !is_deleted(view, &one)).unwrap_or_default();
     for (receipt, outcome) in &mut settled {
         if let Outcome::Retry(reason) | Outcome::Park(reason) = outcome
-            && group.is_none_or(|group| group.receipt_of_failed(&receipt.dot).is_none())
+            && is_kept.get(&receipt.dot) != Some(&true)
         {
             reason.clear();
         }
