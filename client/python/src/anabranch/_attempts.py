@@ -45,6 +45,14 @@ ASK_ELSEWHERE = {"inactive", "not_member"}
 OF_THE_HOME = {"home_unreachable", "not_home", "home_unconfirmed"}
 # Reasons that a working region also gives while a home does not work. None stands for no answer.
 MAYBE_OF_THE_HOME = {None, "unknown", "not_leader"}
+# Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down.
+EXCLUDED_PAUSE = 0.25
+# Longest wait for the status of a region that is about to be left.
+STATUS_WITHIN = 3
+KINDS = {
+    "wrong_revisions": Conflict, "condition_failed": ConditionFailed, "invalid": Invalid, "group": GroupRefused,
+    "write_lost": WriteLost,
+}
 
 
 def refusal_of(error: grpc.RpcError) -> Refusal:
