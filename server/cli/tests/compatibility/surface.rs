@@ -64,7 +64,11 @@ pub fn flags() -> Facts {
                 arguments += 1;
                 facts.add(&subject, format!("#{arguments}"));
                 add_notes(&mut facts, &subject, &format!("#{arguments}"), text);
-            } else if let Some(long) = names.split([' ', '[']).find(|name| name.starts_with("--")) {
+            } else if let Some(long) = names.split(' ').find(|name| name.starts_with("--")) {
+                // A flag with an optional value also works without one.
+                if let Some((bare, _)) = long.split_once('[') {
+                    facts.add(&subject, bare);
+                }
                 facts.add(
                     &subject,
                     format!("{long}{}", if names.contains(" <") { "=" } else { "" }),

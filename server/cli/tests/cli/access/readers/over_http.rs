@@ -20,9 +20,9 @@ pub fn read(http: &Http, name: &str, target: Target, order: &str, mode: Mode) ->
         Mode::Subscription => "/follow?",
     };
     let mut all = String::new();
-    let mut cursor = String::new();
+    let mut rest = String::new();
     loop {
-        let mut reply = http.get(&format!("{path}{how}order={order}{filter}{cursor}"));
+        let mut reply = http.get(&format!("{path}{how}order={order}{filter}{rest}"));
         ensure!(reply.status == 200, reply.text());
         if mode == Mode::Subscription {
             while !all.ends_with("event: caught_up\n") {
@@ -33,10 +33,21 @@ pub fn read(http: &Http, name: &str, target: Target, order: &str, mode: Mode) ->
         }
         let page = reply.json(200);
         all += &page.to_string();
-        let Some(next) = page["cursor"].as_str().filter(|_| page["more"] == true) else {
+        if page["more"] != true {
             return Ok(all);
+        }
+        rest = match (page["cursor"].as_str(), page["events"].as_array().and_then(|it| it.last())) {
+            (_, Some(last)) if mode == Mode::Backwards => {
+                let field = match (target, order) {
+                    (_, "global") => "global_position",
+                    (Target::Streams, _) => "revision",
+                    _ => "position",
+                };
+                let start = field.trim_start_matches("global_");
+                format!("&{start}={}", last[field].as_u64().unwrap() - 1)
+            }
+            (cursor, _) => format!("&cursor={}", cursor.unwrap()),
         };
-        cursor = format!("&cursor={next}");
     }
 }
 
