@@ -25,7 +25,7 @@ final class Update {
     private AppendOptions unchanged;
 
     Update(Calls calls, Appender appender, Read read, AppendOptions options) {
-        var rest = read.request.toBuilder().clearStream().clearQuery().clearUpcast().build();
+        var rest = read.request.toBuilder().clearStream().clearQuery().clearUpcast().clearPayloadsRequired().build();
         if (rest.getSerializedSize() > 0 || options.hasExpectations()) {
             throw new IllegalArgumentException("update reads a whole stream or query, and sets the expectation itself");
         }
