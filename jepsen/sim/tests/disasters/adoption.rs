@@ -7,6 +7,8 @@ use anabranch_core::ShardId;
 use anabranch_core::retention::DELETED;
 use anabranch_core::subject::SUBJECT;
 use anabranch_log::disk::MemoryDisk;
+use anabranch_proto::convert::refusal_of;
+use anabranch_proto::v1::refusal::Reason;
 use anabranch_server::regions::{Goal, Terms};
 use anabranch_server::shard::Shard;
 use anabranch_sim::cluster::region_name;
@@ -49,10 +51,15 @@ impl Trial {
         }
     }
 
+    /// Stores an event. A deletion need not reach a second region.
     pub(super) fn append_event(&mut self, at: NodeAt, event: NewEvent) {
         let address = self.address(at);
         let request = AppendRequest { events: vec![event], ..Default::default() };
-        self.call(async move { Some(connect(&address).append(request).await.unwrap()) }).unwrap();
+        let append = async move { Some(connect(&address).append(request).await) };
+        if let Err(status) = self.call(append).unwrap() {
+            let reason = refusal_of(&status).and_then(|refusal| refusal.reason);
+            assert!(matches!(reason, Some(Reason::RegionsShort(_))), "{status}");
+        }
     }
 
     /// Writes an event of a subject, and deleted events until the other regions have purged some.
