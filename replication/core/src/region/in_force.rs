@@ -60,7 +60,7 @@ impl Region {
     /// The regions that are missing.
     pub fn check_in_force(&self, reach: Reach, written: &Context) -> Result<(), Unconfirmed> {
         let counts = |name: &RegionName| reach == Reach::All || self.members.has(name);
-        // A suspended region is no member, and still holds its own events.
+        // A suspended region is not a member, but still holds its own events.
         let own = usize::from(!self.writers().any(|name| self.is_own(name) && counts(name)));
         let regions = own + self.writers().filter(|name| counts(name)).count();
         let mut missing = self.not_known_to_hold(written);

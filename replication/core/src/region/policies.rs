@@ -1,4 +1,4 @@
-//! What retention asks about a category or a stream.
+//! Lookups for retention: the policy of a category, and the timers of a stream.
 
 use super::{Listing, Region};
 use crate::declared::names_of;

@@ -115,7 +115,7 @@ async fn clocks_that_leap_together_in_all_regions_wait_for_an_operator() {
     prepare(&regions[0]).await;
     regions.iter_mut().for_each(|region| region.set_clock(2 * DAY_MS));
     eventually("it appends", || try_at(&regions[0], "append probe Probed").is_ok());
-    // A restart is no downtime, because the other region has kept running.
+    // A restart does not count as downtime, because the other region has kept running.
     regions[1].kill();
     regions[1].start();
     sleep(3 * SWEEP);

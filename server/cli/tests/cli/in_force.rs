@@ -1,4 +1,4 @@
-//! What reports success holds in other regions too, and no region deletes by a policy that has changed.
+//! A change that reports success holds in other regions too, and no region deletes by a policy that has changed.
 
 use std::thread::sleep;
 use std::time::Duration;

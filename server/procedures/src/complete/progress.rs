@@ -9,7 +9,7 @@ use anabranch_log::disk::{Disk, OpenMode};
 const BEGUN: &str = "completing";
 const VERIFIED: &str = "completed";
 
-/// Point that an earlier run has reached.
+/// Point that the repair has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reached {
     Nothing,

@@ -1,4 +1,4 @@
-//! What a node tells other nodes and regions of its time, and what it saves of it.
+//! Formats of a node's time: its answer to other nodes and regions, and its file.
 
 use anabranch_core::codec::{Put, Reader};
 use bytes::Bytes;
@@ -61,7 +61,7 @@ impl Told {
     }
 }
 
-/// What a node remembers of its time across its starts.
+/// Times that a node remembers across its starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Past {
     /// Last time of the count.

@@ -78,7 +78,7 @@ fn split_list(mut list: &str) -> Vec<Setting<'_>> {
         settings.push(Setting { key: key.trim().to_owned(), value, text });
         list = rest;
     }
-    // The driver refuses a rest that is no setting.
+    // The driver refuses a rest that is not a setting.
     settings.push(Setting { key: String::new(), value: String::new(), text: list });
     settings
 }
