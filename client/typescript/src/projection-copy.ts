@@ -55,6 +55,16 @@ export class Failed extends Error {
   }
 }
 
+/** An event has a subject, but the projection would keep its rows after the subject is forgotten. */
+export class CannotForget extends Failed {
+  override readonly problem: ProjectionProblem;
+
+  constructor(described: string, event: Event) {
+    super(new Error(`${described} has a subject, whose rows must be erased if it is forgotten; pass \`forget\``), "apply");
+    this.problem = { reason: "stopped, because an event has a subject and `forget` is missing", event };
+  }
+}
+
 /** State of one call of `run`. */
 export abstract class Copy<C extends Connection> {
   protected readonly rows: Rows;

@@ -6,7 +6,7 @@ import type { Client } from "./client.js";
 import type { Connection, Steps } from "./database.js";
 import { Unavailable, WriteLost } from "./errors.js";
 import type { ProjectionOptions } from "./projection.js";
-import { Copy, Failed, NO_NODE, type Tables } from "./projection-copy.js";
+import { CannotForget, Copy, Failed, NO_NODE, type Tables } from "./projection-copy.js";
 import { DEAD_LETTERS, decoded, dotText, encoded, FORGOTTEN, type Place } from "./projection-rows.js";
 import type { Monitor } from "./projection-status.js";
 import { impatient } from "./projection-wait.js";
@@ -121,10 +121,7 @@ export class EventCopy<C extends Connection> extends Copy<C> {
   /** Applies a batch, and adds the events that it has left out to `failures`. */
   private *apply(events: Event[], failures: Failed[]): Steps {
     const personal = !this.options.forget && events.find(({ metadata }) => "$subject" in metadata && !("$forgotten" in metadata));
-    if (personal) {
-      const error = new Error(`${described(personal)} has a subject, whose rows must be erased if it is forgotten; pass \`forget\``);
-      throw new Failed(error, "apply", described(personal), personal, "by passing `forget`, because the event has a subject");
-    }
+    if (personal) throw new CannotForget(described(personal), personal);
     if ((this.options.onError ?? "stop") === "stop") return yield* this.applyAll(events);
     // A savepoint for each event is slow, so only a batch that has failed gets them.
     if (!(yield* this.attempt(events))) return;

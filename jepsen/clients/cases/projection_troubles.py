@@ -9,11 +9,12 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from anabranch import RegionsShort
 from cluster import SOON, eventually
 from projection_bench import HERE, Bench, Model
 
@@ -56,7 +57,7 @@ def an_error_names_its_event_and_can_be_skipped_or_parked(bench: Bench, kind: st
     bench.append("after")
     dot = json.loads(bench.must("read", "--stream", stream, "--json", "--limit=1"))["dot"]
 
-    stopping = bench.model(tables, "stop").started()
+    stopping = bench.model(tables, "stop", "forget").started()
     failure = stopping.fails("join", error="ZeroDivisionError", saying=f"Bad at revision 0 of {stream} ({dot})")
     assert failure["stream"] == stream and "skip or park" in failure["text"], failure
     status = stopping.do("status")
@@ -65,7 +66,7 @@ def an_error_names_its_event_and_can_be_skipped_or_parked(bench: Bench, kind: st
     assert (worker.problem.reason, worker.problem.stream, worker.problem.type) == (status["reason"], stream, "Bad"), worker
     assert worker.category == bench.category and dot.endswith(f":{worker.problem.dot.seq}") and worker.lag_ms > 0, worker
 
-    skipping, parking = (bench.model(tables, name, on_error=name).started() for name in ["skip", "park"])
+    skipping, parking = (bench.model(tables, name, "forget", on_error=name).started() for name in ["skip", "park"])
     for model, dead in [(skipping, 0), (parking, 3)]:
         model.has("before", "locked", "after")
         model.is_well(dead)
@@ -206,6 +207,16 @@ def forgetting_erases_rows(bench: Bench, kind: str) -> None:
     model.has("(forgotten)", "bob")
 
 
+def a_subject_stops_a_projection_that_cannot_forget(bench: Bench, kind: str) -> None:
+    tables = bench.tables(kind)
+    bench.append("ada", subject=f"{bench.category}.ada")
+    for choice in ["stop", "skip", "park"]:
+        model = bench.model(tables, choice, on_error=choice).started()
+        assert model.fails("join", saying="pass `forget`")["stream"] == f"{bench.category}-Noted"
+        model.shows("an event has a subject")
+        assert tables.notes(model.name) == []
+
+
 def forgetting_needs_a_permission(bench: Bench, kind: str) -> None:
     model = bench.model(bench.tables(kind), "a", "forget", process=bench.spawn(bench.urls["eu"], user="limited")).started()
     model.fails("join", error="Refused", saying="$forgotten")
@@ -220,13 +231,13 @@ def a_payload_is_not_applied_after_another_copy_has_forgotten_it(bench: Bench, k
         other_copy.execute("SELECT * FROM anabranch_cursors FOR UPDATE")
         bench.append("ada", subject=ada)
         eventually("the copy holds the payload", lambda: model.do("status")["lag"] > 0)
-        other_copy.execute(forgetting(bench, model, ada))
+        bench.client.forget(ada)
+        other_copy.execute(past_forgettings(bench, model))
     model.has("one", "(forgotten)")
 
 
-def forgetting(bench: Bench, model: Model, subject: str) -> str:
-    """Forgets a subject, and returns the statement with which a copy would move its second cursor."""
-    bench.client.forget(subject)
+def past_forgettings(bench: Bench, model: Model) -> str:
+    """Returns the statement with which a copy would move its second cursor past all forgettings."""
     cursor = next(each.cursor for each in bench.client.follow(category="$forgotten") if each.caught_up)
     return f"UPDATE anabranch_cursors SET cursor = '{base64.b64encode(cursor).decode()}' WHERE name = '{model.name}:forgotten'"
 
@@ -257,21 +268,25 @@ def conflicts(bench: Bench, kind: str) -> Iterator[tuple[str, str]]:
 def lost_events(bench: Bench, kind: str) -> Iterator[tuple[str, str]]:
     """Yields a fault and its region. All benches take each step together."""
     tables, ada = bench.tables(kind), f"{bench.category}.ada"
-    plain = bench.model(tables, "plain", on_error="skip").started()
+    impersonal = ["Noted", "Bad"]
+    plain = bench.model(tables, "plain", types=impersonal, on_error="skip").started()
     patient = bench.model(tables, "patient", "undo", "forget", on_error="skip").started()
-    eager, _ = (bench.model(tables, "eager", "undo", give_up_after=1, on_error="park").started() for _ in range(2))
+    eager, _ = (bench.model(tables, "eager", "undo", types=impersonal, give_up_after=1, on_error="park").started() for _ in range(2))
     late = bench.model(tables, "late", "forget", types=["Private"]).started()
     late.has()
     late.do("stop")
     bench.append("ada", type="Private", subject=ada)
     everywhere = bench.append("one", regions=2)
-    plain.has("ada", "one")
+    plain.has("one")
     yield "kill", "us"
     bench.append("bad", type="Bad")
     bench.append("two")
-    for each in [plain, patient, eager]:
-        each.has("ada", "one", "two")
-    tables.ask(forgetting(bench, late, ada))
+    patient.has("ada", "one", "two")
+    for each in [plain, eager]:
+        each.has("one", "two")
+    with suppress(RegionsShort):
+        bench.client.forget(ada)
+    tables.ask(past_forgettings(bench, late))
     patient.has("one", "two")
     yield "kill", "eu"
     plain.shows("no node answers")
@@ -284,26 +299,26 @@ def lost_events(bench: Bench, kind: str) -> Iterator[tuple[str, str]]:
     bench.client = bench.admin("us")
     eventually("the problem is reported", lambda: (seen := bench.reported(plain)) and "lacks" in seen.problem.reason)
     bench.append("three")
-    eager.has("ada", "one", "three")
+    eager.has("one", "three")
     assert tables.ask("SELECT * FROM anabranch_dead_letters") == [] and tables.notes(late.name) == []
     yield "start", "eu"
     late.has("(forgotten)")
     patient.has("one", "two", "three")
     for each in [plain, eager]:
-        each.has("ada", "one", "two", "three")
+        each.has("one", "two", "three")
     assert len(tables.ask("SELECT * FROM anabranch_dead_letters")) == 1
     patient.is_well()
     yield "kill", "us"
     bench.client = bench.admin("eu")
     bench.append("four")
     patient.has("one", "two", "three", "four")
-    plain.has("ada", "one", "two", "three", "four")
+    plain.has("one", "two", "three", "four")
     yield "kill", "eu"
     yield "start", "us"
     yield "seal", "eu"
     patient.has("one", "two", "three")
     patient.is_well()
-    eager.has("ada", "one", "two", "three")
+    eager.has("one", "two", "three")
     plain.fails("join", error="WriteLost")
     plain.shows("rebuild")
 
@@ -319,6 +334,7 @@ CHECKS: list[tuple[Callable[[Bench, str], None], list[str]]] = [
     (wait_only_reads_and_keeps_its_limit, KINDS),
     (aggregates_switch_and_name_their_errors, ["sqlite"]),
     (forgetting_erases_rows, KINDS),
+    (a_subject_stops_a_projection_that_cannot_forget, ["sqlite"]),
     (forgetting_needs_a_permission, ["sqlite"]),
     (a_payload_is_not_applied_after_another_copy_has_forgotten_it, ["postgres"]),
 ]

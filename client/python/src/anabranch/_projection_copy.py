@@ -66,6 +66,14 @@ class Failed(Exception):
         return self.error
 
 
+class CannotForget(Failed):
+    """An event has a subject, but the projection would keep its rows after the subject is forgotten."""
+
+    def __init__(self, described: str, event: Event) -> None:
+        super().__init__(ValueError(f"{described} has a subject, whose rows must be erased if it is forgotten; pass `forget`"), "apply")
+        self.problem = ProjectionProblem("stopped, because an event has a subject and `forget` is missing", event)
+
+
 class Copy(ABC):
     """State of one call of `run`."""
 

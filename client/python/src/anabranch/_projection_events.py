@@ -14,7 +14,7 @@ from typing import Any, Literal
 from ._client import Client
 from ._dots import LostEvents
 from ._errors import Unavailable, WriteLost
-from ._projection_copy import NO_NODE, Copy, Failed, Tables, check_done
+from ._projection_copy import NO_NODE, CannotForget, Copy, Failed, Tables, check_done
 from ._projection_rows import DEAD_LETTERS, FORGOTTEN, Place, decoded, dot_text, encoded
 from ._projection_status import Monitor, ProjectionProblem
 from ._projection_wait import impatient
@@ -140,8 +140,7 @@ class EventCopy(Copy):
     def _apply(self, events: list[Event], failures: list[Failed]) -> None:
         """Applies a batch, and adds the events that it has left out to `failures`."""
         if not self._options.forget and (event := next(filter(_has_subject, events), None)):
-            error = ValueError(f"{_described(event)} has a subject, whose rows must be erased if it is forgotten; pass `forget`")
-            raise Failed(error, "apply", _described(event), event, "by passing `forget`, because the event has a subject")
+            raise CannotForget(_described(event), event)
         if self._options.on_error == "stop":
             return self._apply_all(events)
         # A savepoint for each event is slow, so only a batch that has failed gets them.
