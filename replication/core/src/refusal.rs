@@ -177,8 +177,8 @@ pub enum Refusal {
     /// A consumer group does not allow it.
     #[error(transparent)]
     Group(#[from] GroupRefused),
-    /// The region accepts no appends. Another region does.
-    #[error("{region} accepts no appends, because it {why}: ask another region")]
+    /// The region accepts no appends, and no reads either if it is removed. Another region does.
+    #[error("{region} accepts no {}, because it {why}: ask another region", why.refused_calls())]
     Inactive {
         /// The region.
         region: RegionName,
@@ -323,6 +323,15 @@ pub enum Inactive {
     /// The other regions continue without it.
     #[error("is removed")]
     Sealed,
+}
+
+impl Inactive {
+    fn refused_calls(self) -> &'static str {
+        match self {
+            Self::Guest | Self::Standby => "appends",
+            Self::Sealed => "appends or reads",
+        }
+    }
 }
 
 /// A field of a request that breaks a rule or a limit.

@@ -124,8 +124,8 @@ async fn one_region_grows_to_two_moves_its_clients_and_leaves() {
     at(&eu, "append cart-1 Last");
 
     follow("leave", &us, "");
-    refused(&eu, "append cart-1 Added", "eu accepts no appends, because it is removed");
-    refused(&eu, "read --stream cart-1", "because it is removed");
+    refused(&eu, "append cart-1 Added", "eu accepts no appends or reads, because it is removed");
+    refused(&eu, "read --stream cart-1", "accepts no appends or reads, because it is removed");
     assert!(at(&eu, "export -").contains("Last"));
     eu.kill();
     assert_eq!(us.stop(), Some(0));
