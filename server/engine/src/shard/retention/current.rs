@@ -8,7 +8,7 @@ use std::time::Duration;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
 use anabranch_core::retention::{Record, Scope};
-use anabranch_core::{Context, Stamp};
+use anabranch_core::{Context, RegionName, Stamp};
 use tokio::time::{Instant, timeout};
 
 use super::{APPEND_WITHIN, SWEEP_EVERY};
@@ -16,11 +16,14 @@ use crate::shard::Shard;
 
 /// Time for which the promises that other events cause are awaited, before this region asks for some.
 const ASK_AFTER: Duration = Duration::from_millis(300);
+/// Time after which the log names the regions that a sweep waits for.
+const WARN_AFTER: Duration = Duration::from_secs(60);
 
-fn is_promised(region: &Region, until: Stamp) -> bool {
+/// Returns the other members that have not promised `until`.
+fn awaited(region: &Region, until: Stamp) -> Vec<RegionName> {
     let own = region.origin().map(|own| &own.region);
-    let mut others = region.members().iter().filter(|name| Some(*name) != own);
-    others.all(|name| region.watermark_of(name) >= until)
+    let others = region.members().iter().filter(|name| Some(*name) != own);
+    others.filter(|name| region.watermark_of(name) < until).cloned().collect()
 }
 
 impl Shard {
@@ -34,10 +37,17 @@ impl Shard {
         let term = self.raft().leadership().borrow().term;
         let mut applied = self.state().applied();
         let mut ask_at = Some(Instant::now() + ASK_AFTER);
+        let mut warn_at = Some(Instant::now() + WARN_AFTER);
         while !planted::is(Bug::SweepsByStalePolicy) {
             applied.borrow_and_update();
-            if self.state().region(|region| is_promised(region, until)) {
+            let regions = self.state().region(|region| awaited(region, until));
+            if regions.is_empty() {
                 break;
+            }
+            if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+                for region in regions {
+                    tracing::warn!(%region, "retention deletes nothing until this region answers, or is suspended");
+                }
             }
             let leads = {
                 let leadership = self.raft().leadership();
