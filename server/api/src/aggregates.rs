@@ -20,16 +20,15 @@ use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::{Context, SessionToken};
 use anabranch_engine::gateway::read::covering;
 use anabranch_engine::gateway::{Pass, Shards, seen_in};
-use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::aggregates_server::Aggregates as Service;
+use anabranch_shard::Shard;
 use anabranch_views::aggregates::{AggregateError, Page, Parts};
 use anabranch_views::pace::Pace;
 use anabranch_views::read::Target;
 use bytes::Bytes;
-use futures_util::stream;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -40,8 +39,9 @@ use super::elsewhere::Via;
 use super::page::page_size;
 use super::refusal::{of_aggregate, write_lost};
 use super::rules::in_each;
-pub(super) use inserted::Insertions;
 use reading::{Reading, wire};
+
+pub(super) use inserted::Insertions;
 
 /// Number of aggregates that are read at once.
 const READ_AT_ONCE: usize = 200;

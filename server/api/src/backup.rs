@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_core::Region;
-use anabranch_engine::shard::{GiveUpError, Shard};
 use anabranch_log::archive::ManifestId;
 use anabranch_log::{Record, RecordKind};
 use anabranch_proto::internal::backup_server::Backup;
@@ -15,6 +14,7 @@ use anabranch_proto::internal::{
     EntriesResponse, Entry, GiveUpArchivedRequest, GiveUpArchivedResponse, UnusedFoldersRequest,
     UnusedFoldersResponse, VerifyArchivedRequest, VerifyArchivedResponse,
 };
+use anabranch_shard::{GiveUpError, Shard};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 

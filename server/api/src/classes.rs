@@ -13,11 +13,11 @@ use anabranch_engine::gateway::forward::{
 };
 use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
 use anabranch_engine::gateway::seen_in;
-use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{Problem, invalid, refusal_status};
 use anabranch_proto::v1::classes_server::Classes as Service;
 use anabranch_proto::v1::hand_over_request::What;
 use anabranch_proto::{Message, v1};
+use anabranch_shard::Shard;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};

@@ -10,35 +10,32 @@ use anabranch_core::conflict::{Breach, Declaration, Policy, RESOLVED, Resolution
 use anabranch_core::context::Scope;
 use anabranch_core::declared::Declare;
 use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT};
-use anabranch_core::{Context, Cursor, Dot, ReadOrder, RegionName, SessionToken, ShardId};
-use anabranch_core::{Region, class};
-use anabranch_engine::gateway::Shards;
+use anabranch_core::{
+    Context, Cursor, Dot, ReadOrder, Region, RegionName, SessionToken, ShardId, class,
+};
 use anabranch_engine::gateway::cursors::stamped;
 use anabranch_engine::gateway::read::covering;
-use anabranch_engine::gateway::{Pass, seen_in};
-use anabranch_engine::shard::Shard;
+use anabranch_engine::gateway::{Pass, Shards, seen_in};
 use anabranch_proto::convert::{self, Problem, invalid, read_order, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::conflicts_server::Conflicts as Service;
+use anabranch_shard::Shard;
 use anabranch_views::conflicts::{Query, Shown};
 use anabranch_views::moved::Moved;
 use anabranch_views::read::Target;
 use bytes::Bytes;
-use futures_util::stream;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Response, Status};
 
-use super::Api;
 use super::aggregates::check_losers_chosen;
 use super::declare::{End, in_turn};
 use super::page::{PAGE_DEFAULT, page_size};
-use super::read::not_read;
-use super::read::session_token;
+use super::read::{not_read, session_token};
 use super::refusal::{of_conflict, write_lost};
 use super::rules::in_each;
-use super::scope;
 use super::withheld::until_sealed;
+use super::{Api, scope};
 
 /// Longest time that the call which sets a policy waits for the other regions.
 const SPREAD_WITHIN: Duration = Duration::from_secs(1);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anabranch_core::declared::Declare;
-use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::refusal_of;
 use anabranch_proto::v1;
 use anabranch_proto::v1::expectation::{Expected, NoStream};
 use anabranch_proto::v1::refusal::Reason;
+use anabranch_shard::Shard;
 use tokio::time::timeout;
 use tonic::Status;
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_engine::gateway::Pass;
-use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::keda::external_scaler_server::ExternalScaler;
 use anabranch_proto::keda::{
     GetMetricSpecResponse, GetMetricsRequest, GetMetricsResponse, IsActiveResponse, MetricSpec,
     MetricValue, ScaledObjectRef,
 };
+use anabranch_shard::Shard;
 use anabranch_views::read::groups::Lag;
 use bytes::Bytes;
 use futures_util::StreamExt;

@@ -5,8 +5,8 @@ use anabranch_core::declared::Declare;
 use anabranch_core::groups::Settings;
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::{ReadOrder, Region};
-use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::invalid_as;
+use anabranch_shard::Shard;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 

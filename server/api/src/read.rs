@@ -16,7 +16,6 @@ use anabranch_engine::gateway::cursors::stamped;
 use anabranch_engine::gateway::read::{NotRead, Plain, Reading, covering, reveal};
 use anabranch_engine::gateway::validate::{check_name, check_query};
 use anabranch_engine::gateway::{Failed, Pass, Shards, wire};
-use anabranch_engine::shard::Shard;
 use anabranch_log::store::PlacedEvent;
 use anabranch_proto::convert::{
     Place, Problem, TRACEPARENT, invalid, read_order, recorded_event, refusal_status,
@@ -26,11 +25,12 @@ use anabranch_proto::v1::read_request::{From as WireFrom, Target as WireTarget};
 use anabranch_proto::v1::read_response::{
     Batch, CaughtUp, FellBehind, Frame as WireFrame, Heartbeat,
 };
+use anabranch_shard::Shard;
 use anabranch_views::read::{
     Content, Delivered, Direction, Filter, Frame, From, Run, Spec, TRUNCATED, Target, truncation,
 };
-use futures_util::stream::BoxStream;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use tonic::Status;
 
 use super::Api;

@@ -15,11 +15,11 @@ use anabranch_core::{Context, EventView, Refusal, Region, RegionName};
 use anabranch_engine::gateway::forward::was_forwarded;
 use anabranch_engine::gateway::route::other_leader;
 use anabranch_engine::gateway::{Append, Call, Failed};
-use anabranch_engine::shard::{Shard, find_in_open_copies};
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::residency_server::Residency;
+use anabranch_shard::{Shard, find_in_open_copies};
 use tonic::{Request, Response, Status};
 
 use super::Api;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use anabranch_engine::gateway::in_some_shards;
-use anabranch_engine::shard::Shard;
 use anabranch_proto::v1;
+use anabranch_shard::Shard;
 use bytes::Bytes;
 use tonic::{Request, Response, Status};
 

@@ -5,7 +5,6 @@ use std::io;
 use std::time::Duration;
 
 use anabranch_base::env::{Connection, Listener};
-use anabranch_engine::shard::Shard;
 use anabranch_proto::keda::external_scaler_server::ExternalScalerServer;
 use anabranch_proto::lane::GREETING;
 use anabranch_proto::v1::access_server::AccessServer;
@@ -20,6 +19,7 @@ use anabranch_proto::v1::retention_server::RetentionServer;
 use anabranch_proto::v1::timers_server::TimersServer;
 use anabranch_proto::v1::transactions_server::TransactionsServer;
 use anabranch_proto::v1::workers_server::WorkersServer;
+use anabranch_shard::Shard;
 use futures_util::future::select_all;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};

@@ -1,14 +1,13 @@
 //! Sources of events: the facts that an export needs to compute aggregates again, and to keep payloads in their holders.
 
-use anabranch_core::Dot;
-use anabranch_core::ReadOrder;
 use anabranch_core::aggregate::identity;
 use anabranch_core::atlas::members::Places;
 use anabranch_core::residency::Holders;
+use anabranch_core::{Dot, ReadOrder};
 use anabranch_engine::gateway::Shards;
 use anabranch_engine::gateway::validate::HOLDERS_KEY;
-use anabranch_engine::shard::Shard;
 use anabranch_proto::v1;
+use anabranch_shard::Shard;
 use anabranch_views::read::{Delivered, is_later_copy};
 
 /// Returns the source and the holders of each event. Decodes a bundle once for all neighbours that are in it. `places` has

@@ -9,12 +9,12 @@ use anabranch_core::import::Held;
 use anabranch_core::order::Mark;
 use anabranch_core::region::{BUCKETS, Listing, Region, Select, bucket_of};
 use anabranch_core::{Digest, Dot, Origin, ReadOrder, RegionName, Seq};
-use anabranch_engine::shard::{Shard, ShardState};
 use anabranch_gossip::LinkState;
 use anabranch_log::Lack;
 use anabranch_proto::convert::{incarnation_bytes, invalid};
 use anabranch_proto::v1;
 use anabranch_raft::{GroupStatus, Identity, Node};
+use anabranch_shard::{Shard, ShardState};
 use bytes::Bytes;
 use tonic::Status;
 

@@ -7,10 +7,10 @@ use anabranch_core::atlas::access::{Rule, Streams, Verb};
 use anabranch_core::{Dot, RegionName, SessionToken, prepared};
 use anabranch_engine::gateway::route::decoded;
 use anabranch_engine::gateway::{Decided, Decision, Failed, Pass, Prepare, wire};
-use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1::transactions_server::Transactions;
 use anabranch_proto::{Message, internal, v1};
+use anabranch_shard::Shard;
 use bytes::Bytes;
 use tonic::{Code, Request, Response, Status};
 

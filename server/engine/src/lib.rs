@@ -2,7 +2,6 @@
 
 pub mod gateway;
 pub mod regions;
-pub mod shard;
 
 #[cfg(test)]
 mod tests {

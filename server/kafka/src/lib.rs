@@ -54,7 +54,7 @@ use std::sync::Arc;
 
 use anabranch_base::env::Listener;
 use anabranch_engine::gateway::Gateway;
-use anabranch_engine::shard::ShardState;
+use anabranch_shard::ShardState;
 use anabranch_views::offsets::Offsets;
 use anabranch_views::states::SharedStates;
 use futures_util::StreamExt;

@@ -22,9 +22,9 @@ use anabranch_core::stamp::EPOCH_UNIX_MS;
 use anabranch_core::{Event, Refusal, Stamp};
 use anabranch_engine::gateway::read::has_other_payload;
 use anabranch_engine::gateway::{Append, AppendError, Call, Doubt, Gateway, SpareAppend};
-use anabranch_engine::shard::ShardState;
 use anabranch_log::index::Direction;
 use anabranch_log::store::{Store, StoreError};
+use anabranch_shard::ShardState;
 use anabranch_views::read::revisions;
 use tokio::time::{Instant, timeout_at};
 

@@ -4,8 +4,8 @@
 
 use anabranch_core::aggregate::{Definition, Losers};
 use anabranch_core::conflict::Policy;
-use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::invalid_as;
+use anabranch_shard::Shard;
 use tonic::{Code, Status};
 
 use super::{newest, refused};

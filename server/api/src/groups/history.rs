@@ -5,9 +5,9 @@ use std::sync::Arc;
 use anabranch_base::env::blocking;
 use anabranch_core::Context;
 use anabranch_core::groups::{self, Group, Record, Settings};
-use anabranch_engine::shard::{Shard, ShardState};
 use anabranch_log::store::StoreError;
 use anabranch_proto::v1;
+use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::{revisions, visit};
 use tonic::Status;
 

@@ -8,9 +8,9 @@ use anabranch_base::env::blocking;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, EventId, groups};
 use anabranch_engine::gateway::{Append, Call, in_some_shards};
-use anabranch_engine::shard::{GroupStep, GroupSteps, Shard};
 use anabranch_log::index::Direction;
 use anabranch_proto::v1::GroupChanged;
+use anabranch_shard::{GroupStep, GroupSteps, Shard};
 use tonic::{Response, Status};
 
 use super::{ARRIVAL_MS, token_of_group};

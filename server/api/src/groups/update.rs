@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use anabranch_core::groups::{Change, Group, Record, Settings};
 use anabranch_core::{Context, Dot, EventRef};
 use anabranch_engine::gateway::{Attempt, Call};
-use anabranch_engine::shard::{Shard, ShardState};
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::invalid_as;
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_group_request::{Passed, Update};
+use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::groups::{Search, by_dots};
 use tonic::{Code, Response, Status};
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anabranch_core::groups::{self, Record, Retrace};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Stamp};
-use anabranch_engine::shard::ShardState;
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
+use anabranch_shard::ShardState;
 use anabranch_views::read::revisions;
 
 use super::saved::Selection;

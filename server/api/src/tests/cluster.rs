@@ -11,7 +11,6 @@ use anabranch_base::env::{
 use anabranch_core::region::REMEMBERED_BYTES;
 use anabranch_core::{NodeId, RegionName, ShardId};
 use anabranch_engine::gateway::{Gateway, Parts, Settings};
-use anabranch_engine::shard::{Shard, ShardConfig, ShardParts};
 use anabranch_gossip::Gossip;
 use anabranch_log::LogOptions;
 use anabranch_log::derived::FileCheckpoints;
@@ -19,6 +18,7 @@ use anabranch_log::derived::states::MemoryStates;
 use anabranch_log::disk::MemoryDisk;
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_raft::{Identity, Node, RaftService, Timings};
+use anabranch_shard::{Shard, ShardConfig, ShardParts};
 use anabranch_views::states::SharedStates;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

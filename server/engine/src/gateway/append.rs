@@ -16,6 +16,8 @@ use anabranch_core::system::SystemStream;
 use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp, timer};
 use anabranch_proto::convert::TRACEPARENT;
 use anabranch_raft::Passage;
+use anabranch_shard;
+use anabranch_shard::{Shard, changes_class};
 use anabranch_views::read::Target;
 use tokio::time::{Instant, sleep};
 
@@ -26,7 +28,6 @@ use super::retry::{Sent, take_recovered_ids};
 use super::rights::may_ask;
 use super::validate::check;
 use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects, timers};
-use crate::shard::{self, Shard, changes_class};
 
 /// Bytes that an append counts as while it waits for other regions.
 const WAITING_BYTES: usize = 4 * 1024;

@@ -24,17 +24,18 @@ use anabranch_core::{Refusal, RegionName, ShardId};
 use anabranch_gossip::{Answer, AskError, BoxFuture, NotReady, Refusal as NotTaken};
 use anabranch_proto::carried::{self, Carried, CarriedAppend};
 use anabranch_proto::{internal, v1};
+use anabranch_shard::{Shard, founders_as_answer};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
-#[cfg(doc)]
-use super::forward;
 use super::residency::check_receiver;
 use super::route::Way;
 use super::{Append, AppendError, Appended, Call, Failed, Gateway, WeakGateway, wire};
-use crate::shard::{Shard, founders_as_answer};
+
+#[cfg(doc)]
+use super::forward;
 pub(super) use fence::Fence;
 
 /// Function that answers a call of the public API that the named region has passed to this one. The gateway

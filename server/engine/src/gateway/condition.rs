@@ -12,12 +12,12 @@ use anabranch_core::refusal::{ConditionFailed, WriteLost};
 use anabranch_core::sequencer::{Finding, Submission};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, Refusal};
 use anabranch_log::store::StoreError;
+use anabranch_shard::{AppendError, Appended, Shard, ShardState};
 use anabranch_views::read::{Snapshot, first_failure, guarded_streams, is_surely_met};
 use tokio::time::{Instant, timeout_at};
 
 use super::read::NotRead;
 use super::{Call, Gateway};
-use crate::shard::{AppendError, Appended, Shard, ShardState};
 
 const TOO_SLOW: &str = "the condition was not checked before the deadline; nothing was written";
 

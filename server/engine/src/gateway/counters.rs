@@ -3,9 +3,9 @@
 use anabranch_core::event::{Event, category};
 use anabranch_core::retention::is_marker;
 use anabranch_core::{Refusal, rights};
+use anabranch_shard::Shard;
 
 use super::schemas::definition;
-use crate::shard::Shard;
 
 /// Marks changes of rights, and deletions of streams with a bounded counter.
 pub(super) async fn mark(shard: &Shard, events: &mut [Event]) -> Result<(), Refusal> {

@@ -7,6 +7,7 @@ use anabranch_base::env::blocking;
 use anabranch_core::refusal::WriteLost;
 use anabranch_core::{Context, Cursor, Origin, Refusal, RegionName};
 use anabranch_log::store::StoreError;
+use anabranch_shard::{Heads, Shard};
 use anabranch_views::read::{is_surely_intact, last_stamps, replaced};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -14,7 +15,6 @@ use tokio::time::Instant;
 use super::Gateway;
 use super::read::NotRead;
 use super::route::{Routed, Way};
-use crate::shard::{Heads, Shard};
 
 /// Way of the question whether another region holds replaced events. A caller waits for its answer.
 const COMPARISON: Way = Way { within: Duration::from_secs(2), may_pass_on: true, may_relay: true };

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anabranch_core::refusal::Invalid;
 use anabranch_core::{Context, Origin, Refusal, Region, RegionName, Seq};
+use anabranch_shard::{Heads, Shard};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::Gateway;
 use super::route::{Routed, Way};
-use crate::shard::{Heads, Shard};
 
 /// Longest wait for the other regions. If one is silent, the events count as missing.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(700);

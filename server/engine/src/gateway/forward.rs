@@ -8,13 +8,14 @@ mod shown;
 use std::time::Duration;
 
 use anabranch_core::ShardId;
+use anabranch_shard::Shard;
 use tokio::time::Instant;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Status};
 
 use super::route::{Ask, decoded};
 use super::{Append, Appended, Call, Failed, Gateway, wire};
-use crate::shard::Shard;
+
 pub(super) use shown::once_shown;
 
 /// Key of the request metadata that counts the regions that a request was carried to.

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use anabranch_base::env::blocking;
 use anabranch_core::Context;
+use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::{Filter, From, Gaps, Spec, Target};
-
-use crate::shard::{Shard, ShardState};
 
 pub(super) struct GapWatch {
     wanted: Arc<(Target, Filter)>,

@@ -20,13 +20,14 @@ use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Dot, Refusal, RegionName};
 use anabranch_log::store::StoreError;
+use anabranch_shard::Shard;
 use anabranch_views::read::groups::Search;
 use anabranch_views::retention::GroupTidier;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Append, AppendError, Call, Failed, Gateway};
-use crate::shard::Shard;
+
 pub(super) use failures::refused_failures;
 
 /// Time without a request after which a dispatch is dropped.

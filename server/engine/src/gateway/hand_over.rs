@@ -6,13 +6,13 @@ use anabranch_core::refusal::{Inactive, Invalid};
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Refusal, RegionName, SessionToken};
+use anabranch_shard::Shard;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::rights::pass;
 use super::{Append, Call, Failed, Gateway, wire};
-use crate::shard::Shard;
 
 /// Number of appends that are on their way at the same time.
 const AT_ONCE: usize = 64;

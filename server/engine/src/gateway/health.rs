@@ -2,9 +2,9 @@
 
 use anabranch_base::utc::utc;
 use anabranch_gossip::tls::Expiry;
+use anabranch_shard::Shard;
 
 use super::Gateway;
-use crate::shard::Shard;
 
 /// Time before the end of a certificate at which it becomes a problem. The alert uses the same time.
 const EXPIRES_SOON_S: u64 = 21 * 86_400;

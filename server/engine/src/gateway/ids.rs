@@ -18,6 +18,7 @@ use anabranch_core::region::{Known, Receipt, RequestKey};
 use anabranch_core::sequencer::{Expected, Submission};
 use anabranch_core::{Dot, Refusal, Region, Request, Stamp};
 use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_shard::{AppendError, Appended, Shard, ShardState};
 use anabranch_views::read::Delivered;
 use anabranch_views::read::groups::by_dots;
 use tokio::time::Instant;
@@ -26,7 +27,6 @@ use super::append::streams_of;
 use super::outcomes::outcomes;
 use super::retry::{Sent, unreadable};
 use super::{Call, Gateway};
-use crate::shard::{AppendError, Appended, Shard, ShardState};
 
 /// An append whose stored events are being left out.
 struct Rest {

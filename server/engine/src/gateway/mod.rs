@@ -97,12 +97,12 @@ use anabranch_core::refusal::Inactive;
 use anabranch_core::{Refusal, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_raft::Identity;
+use anabranch_shard::Shard;
 use anabranch_views::schemas::Schemas;
 use futures_util::stream::BoxStream;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::shard::Shard;
 use carry::Tally;
 use route::Leaders;
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anabranch_core::Refusal;
 use anabranch_raft::Leadership;
+use anabranch_shard::Shard;
 use tokio::time::timeout;
 
 use super::Gateway;
-use crate::shard::Shard;
 
 /// Silence after which the leader calls another node dead.
 const ALIVE_WITHIN: Duration = Duration::from_secs(2);

@@ -11,12 +11,12 @@ use anabranch_core::region::Region;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Refusal, RegionName, ShardId};
 use anabranch_log::store::StoreError;
+use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::revisions;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{AppendError, Call, Gateway};
-use crate::shard::{Shard, ShardState};
 
 /// Longest time for one attempt. The caller then gets a refusal that it can retry.
 const ATTEMPT: Duration = Duration::from_secs(2);

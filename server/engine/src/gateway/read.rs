@@ -22,6 +22,7 @@ use anabranch_core::{
 };
 use anabranch_log::store::StoreError;
 use anabranch_proto::v1::RecordedEvent;
+use anabranch_shard::{Shard, ShardState};
 use anabranch_views::conflicts::ConflictError;
 use anabranch_views::read::{
     self, Content, Delivered, Frame, ReadError, Reader, Span, Spec, Target, is_cut, is_deleted_in,
@@ -33,7 +34,6 @@ use tokio::time::{Instant, sleep_until};
 use super::gaps::GapWatch;
 use super::outcomes::{Settled, settled};
 use super::{Gateway, Pass, Taken, seen_in};
-use crate::shard::{Shard, ShardState};
 
 /// Reason why a caller gets no events.
 #[derive(Debug, thiserror::Error)]

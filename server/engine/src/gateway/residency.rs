@@ -2,9 +2,9 @@
 
 use anabranch_core::refusal::Invalid;
 use anabranch_core::{Refusal, RegionName, groups};
+use anabranch_shard::Shard;
 
 use super::Append;
-use crate::shard::Shard;
 
 /// Refuses to carry an append to a region that may not hold its payloads.
 pub(super) fn check_receiver(

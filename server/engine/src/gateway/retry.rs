@@ -13,10 +13,10 @@ use anabranch_core::sequencer::Submission;
 use anabranch_core::subject::SUBJECT;
 use anabranch_core::{Dot, Event, EventId, EventView, Refusal, Request};
 use anabranch_log::store::StoreError;
+use anabranch_shard::{AppendError, Appended, Shard, ShardState};
 use anabranch_views::read::groups::by_dots;
 
 use super::read::has_other_payload;
-use crate::shard::{AppendError, Appended, Shard, ShardState};
 
 /// The parts of a request that the sequencer cannot compare.
 pub(super) struct Sent {

@@ -22,11 +22,11 @@ use anabranch_core::{Context, Refusal, RegionName, SessionToken};
 use anabranch_gossip::Gossip;
 use anabranch_proto::carried;
 use anabranch_proto::internal::{AskRights, RightsPassed};
+use anabranch_shard::Shard;
 use tokio::time::Instant;
 
 use super::validate::check_name;
 use super::{Append, AppendError, Call, Failed, Gateway};
-use crate::shard::Shard;
 
 /// Largest number of regions that one append asks.
 const ASKED_MAX: usize = 2;

@@ -20,6 +20,7 @@ use anabranch_gossip::{AskError, Gossip};
 use anabranch_proto::carried;
 use anabranch_proto::convert::REGION;
 use anabranch_proto::internal::Call;
+use anabranch_shard::Shard;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use tonic::metadata::AsciiMetadataValue;
@@ -27,7 +28,6 @@ use tonic::{Code, Status};
 
 use super::Gateway;
 use super::forward::{passed_on, set_hops, set_on_behalf};
-use crate::shard::Shard;
 
 /// Call by which nodes reach the [coordinator](super::Coordinate) of a region.
 pub const COORDINATE: &str = "/anabranch.internal.Coordinator/Ask";

@@ -12,12 +12,12 @@ use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::subject::FORGOTTEN;
 use anabranch_core::{Refusal, Stamp, timer};
 use anabranch_schema::{EVENT_TYPE, STREAM_PREFIX, Schema};
+use anabranch_shard::Shard;
 use anabranch_views::schemas::Current;
 
 use super::Gateway;
 use super::timers::is_firing;
 use super::transactions::is_commit;
-use crate::shard::Shard;
 
 fn category_of(event: &Event) -> &str {
     category(timer::target_of(&event.stream))

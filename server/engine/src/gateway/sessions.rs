@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use anabranch_core::context::LastStamp;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Origin, Refusal, Seq, Stamp};
+use anabranch_shard::Shard;
 use anabranch_views::read::is_stamp_surely_intact;
 use parking_lot::Mutex;
 use tokio::time::{Duration, timeout};
 
 use super::Gateway;
 use super::cursors::replaced_in;
-use crate::shard::Shard;
 
 /// Number of stamps that are remembered as right.
 const COMPARED_MAX: usize = 4_096;

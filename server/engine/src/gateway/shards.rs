@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::refusal::Invalid;
-use anabranch_core::refusal::WriteLost;
+use anabranch_core::refusal::{Invalid, WriteLost};
 use anabranch_core::shard::shard_of;
 use anabranch_core::{Context, ShardId};
+use anabranch_shard::Shard;
 use anabranch_views::read::Target;
-
-use crate::shard::Shard;
 
 /// The shards of the region, all of which this node holds.
 pub struct Shards(BTreeMap<ShardId, Shard>);

@@ -8,9 +8,9 @@ use anabranch_core::refusal::Invalid;
 use anabranch_core::subject::{FORGOTTEN, STREAM_PREFIX};
 use anabranch_core::{Event, Refusal, Request, groups, prepared};
 use anabranch_log::Lack;
+use anabranch_shard::Shard;
 
 use super::validate::check_group;
-use crate::shard::Shard;
 
 /// Checks the subject that the `nth` event of an append names or forgets.
 pub(super) fn check(nth: usize, event: &Event) -> Result<(), Invalid> {

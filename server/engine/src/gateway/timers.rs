@@ -12,11 +12,11 @@ use anabranch_core::timer::{
     self, ANY, CANCEL_KEY, CANCELLED, DUE_MS_MAX, FIRED, PREFIX, SCHEDULED,
 };
 use anabranch_core::{Event, Limits, Refusal, Stamp};
+use anabranch_shard::Shard;
 
 use super::AppendError;
 use super::schemas::was_stored;
 use super::validate::check_group;
-use crate::shard::Shard;
 
 /// Checks the `nth` event of an append, which is in the stream of a timer. Returns the event that it schedules.
 pub(super) fn check(nth: usize, record: &Event, limits: &Limits) -> Result<Option<Event>, Invalid> {

@@ -6,11 +6,11 @@ use anabranch_core::kafka::{Shape, kind};
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Refusal};
+use anabranch_shard::Shard;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{Append, AppendError, Call, Gateway};
-use crate::shard::Shard;
 
 impl Gateway {
     /// Converts the empty log topics that an append would be missing from.

@@ -14,12 +14,12 @@ use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::subject::SUBJECT;
 use anabranch_core::{Context, Dot, Event, Refusal, RegionName, Request, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
+use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::revisions;
 use bytes::Bytes;
 
 use super::validate::{at_most, check, check_group};
 use super::{Append, AppendError, Appended, Attempt, Call, Failed, Gateway, Pass, subjects, wire};
-use crate::shard::{Shard, ShardState};
 
 /// Time after which this node is likely to hold a decision that was just made.
 const RETRY_AFTER: Duration = Duration::from_millis(20);

@@ -1,9 +1,9 @@
 //! The check that no log is sealed while the regions that stay hold different events of it, or of another one.
 
+use anabranch_shard::compare_with;
 use futures_util::future::join_all;
 
 use super::{ASK_EVERY, ChangeError, Procedure};
-use crate::shard::compare_with;
 
 impl Procedure<'_> {
     /// Refuses if a region that answers holds another branch than this one. A silent region cannot be compared, but

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anabranch_core::RegionName;
-
-use crate::shard::Fork;
+use anabranch_shard::Fork;
 
 /// Reason why a region does not have the wanted status.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

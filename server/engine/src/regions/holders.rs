@@ -9,11 +9,11 @@ use anabranch_core::event::Holders;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, RegionName, prepared};
 use anabranch_log::store::StoreError;
+use anabranch_shard::{Incomplete, ShardState, find_in_open_copies, named_categories, was_holder};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
-use crate::shard::{Incomplete, ShardState, find_in_open_copies, named_categories, was_holder};
 
 /// Time that the other holders have to say what they lack.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);

@@ -6,10 +6,10 @@ use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Origin};
 use anabranch_gossip::LinkState;
+use anabranch_shard::{ask_founders, caution};
 use tokio::time::Instant;
 
 use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, obstacle};
-use crate::shard::{ask_founders, caution};
 
 /// Time that a guest may be behind when it is admitted. From then on the global order waits for it.
 const CLOSE: Duration = Duration::from_secs(2);

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anabranch_core::region::Region;
 use anabranch_gossip::Gossip;
+use anabranch_shard::{Report, Shard};
 
 use super::Links;
-use crate::shard::{Report, Shard};
 
 /// Throttles appends, so that no member lacks events of this region that are older than `after`. Never returns.
 #[anabranch_base::boxed]

@@ -25,14 +25,13 @@ use anabranch_core::RegionName;
 use anabranch_core::atlas::members::Status;
 use anabranch_core::region::Region;
 use anabranch_gossip::{Gossip, LinkState, LinkStatus};
+use anabranch_shard::Shard;
 use tokio::time::{Instant, sleep};
 
 pub use error::ChangeError;
 pub use holders::held_alone;
 pub use lag::throttle_after;
 pub use unattended::park_after;
-
-use crate::shard::Shard;
 
 /// Pause before a step looks again for what it waits for.
 const LOOK_EVERY: Duration = Duration::from_millis(25);

@@ -4,9 +4,9 @@ use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::import::Held;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Origin};
+use anabranch_shard::{ask_founders, caution};
 
 use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
-use crate::shard::{ask_founders, caution};
 
 impl Procedure<'_> {
     pub(super) async fn renew(&self, terms: &Terms) -> Result<(), ChangeError> {

@@ -7,10 +7,10 @@ use anabranch_core::atlas::members::Status;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, RegionName};
 use anabranch_gossip::Gossip;
+use anabranch_shard::Shard;
 use tokio::time::{Instant, sleep};
 
 use super::{Goal, Links, Terms, change};
-use crate::shard::Shard;
 
 /// Reason that is recorded. Only a region that was parked for this reason returns by itself.
 const WHY: &str = "it was silent for longer than park-after";

@@ -7,10 +7,10 @@ use anabranch_core::import::Held;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, RegionName};
 use anabranch_gossip::LinkStatus;
+use anabranch_shard::{Ballot, SESSIONS_OPEN_WITHIN, Shard};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{ChangeError, Deciders, LOOK_EVERY, Links, Procedure, listed};
-use crate::shard::{Ballot, SESSIONS_OPEN_WITHIN, Shard};
 
 /// Time that the regions have to decide in the first ballot, before this region opens another one. A new ballot
 /// replaces the one before, whose votes may still be on their way. So each ballot has twice the time.

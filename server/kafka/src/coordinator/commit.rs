@@ -19,7 +19,7 @@ use anabranch_core::planted::{self, Bug};
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Event, Refusal, RegionName};
 use anabranch_engine::gateway::{AppendError, Call, Gateway};
-use anabranch_engine::shard::ShardState;
+use anabranch_shard::ShardState;
 use anabranch_views::conflicts::COMMIT_BEGAN;
 use bytes::Bytes;
 use futures_util::future::join_all;

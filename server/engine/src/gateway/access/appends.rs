@@ -11,13 +11,13 @@ use anabranch_core::query::Within;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, Refusal, groups, retention, timer};
+use anabranch_shard::Shard;
 use tokio::time::{Instant, timeout_at};
 
 use super::Pass;
 use super::audit::Outcome;
 use crate::gateway::groups::refused_failures;
 use crate::gateway::{Append, AppendError, Call, Failed, Gateway};
-use crate::shard::Shard;
 
 impl Gateway {
     /// Refuses an append that the caller may not make. Records the changes in it, and returns their words.

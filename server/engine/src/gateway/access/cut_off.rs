@@ -8,10 +8,10 @@ use std::time::Duration;
 use anabranch_core::atlas::access::HEARTBEAT;
 use anabranch_core::region::Region;
 use anabranch_core::{Event, Refusal};
+use anabranch_shard::{DOUBTS_ITS_LOG_FOR, Shard};
 use tokio::time::{Instant, sleep};
 
 use crate::gateway::Gateway;
-use crate::shard::{DOUBTS_ITS_LOG_FOR, Shard};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Number of heartbeats within the limit.

@@ -27,9 +27,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_login::Tokens;
+use anabranch_shard::Shard;
 
 use super::Gateway;
-use crate::shard::Shard;
 
 /// Settings of access control.
 #[derive(Clone)]

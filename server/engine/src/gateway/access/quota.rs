@@ -16,12 +16,12 @@ use anabranch_base::env::{Kept, connections_max};
 use anabranch_core::atlas::access::{Access, Holder, Limit, Setting};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::{Event, Refusal};
+use anabranch_shard::Shard;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Pass;
 use crate::gateway::{Call, Gateway, Shards};
-use crate::shard::Shard;
 use streams::{StreamCount, begun_by};
 
 /// Time to wait before the next attempt, beyond the time that a rate needs to drain.

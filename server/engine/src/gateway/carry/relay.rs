@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anabranch_core::class::Home;
 use anabranch_core::{Refusal, RegionName};
+use anabranch_shard::Shard;
 use tokio::time::Instant;
 
 use super::Leg;
 use crate::gateway::residency::check_receiver;
 use crate::gateway::{Append, AppendError, Appended, Failed, Gateway};
-use crate::shard::Shard;
 
 /// Longest silence of the third region. It is below the time-out of a session, so a region that is cut off from all
 /// refuses appends, and does not leave their outcome unknown.

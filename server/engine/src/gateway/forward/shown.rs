@@ -3,10 +3,10 @@
 
 use anabranch_core::Context;
 use anabranch_core::planted::{self, Bug};
+use anabranch_shard::Shard;
 use tokio::time::Instant;
 
 use crate::gateway::{AppendError, Appended, Failed};
-use crate::shard::Shard;
 
 /// Returns the outcome of `appending` once this node holds what it has written. If that takes until `deadline`, an
 /// acknowledgement becomes an unknown outcome.

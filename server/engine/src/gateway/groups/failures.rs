@@ -12,10 +12,9 @@ use anabranch_core::groups::{
 use anabranch_core::subject::SUBJECT;
 use anabranch_core::{Context, Dot, EventView, Refusal};
 use anabranch_log::store::StoreError;
+use anabranch_shard::Shard;
 use anabranch_views::read::groups::by_dots;
 use anabranch_views::schemas::Lineage;
-
-use crate::shard::Shard;
 
 /// Largest number of events that have failed and will come again. A dispatch holds fewer streams than this.
 const FAILING_MAX: usize = LANES_MAX + 2 * PARKED_MAX;

@@ -10,11 +10,11 @@ use anabranch_base::admission::Account;
 use anabranch_core::groups::{self, Receipt, Record, Why};
 use anabranch_core::{Context, Dot, Event, Refusal, Seq};
 use anabranch_log::store::StoreError;
+use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::groups::{Search, by_dots};
 
 use super::era_of;
 use crate::gateway::Gateway;
-use crate::shard::{Shard, ShardState};
 
 /// Number of ranges of passed events from which only receipts with a lease count. Only a long backlog leaves that many.
 const RANGES_MAX: usize = 100_000;

@@ -7,10 +7,10 @@ use anabranch_base::env::blocking;
 use anabranch_core::groups::{Found, Settings};
 use anabranch_core::{Context, Dot};
 use anabranch_log::store::StoreError;
+use anabranch_shard::ShardState;
 use anabranch_views::read::groups::{Scanned, Search};
 
 use super::{Claim, ClaimError};
-use crate::shard::ShardState;
 
 /// Most drained streams that one request reads for.
 const DRAINED_MAX: usize = 64;

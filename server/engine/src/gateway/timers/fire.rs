@@ -12,6 +12,7 @@ use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::timer::{self, AT_KEY, DROPPED, FIRED, holds};
 use anabranch_core::{Event, Refusal, Region, Request};
 use anabranch_log::store::PlacedEvent;
+use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::groups::by_dots;
 use anabranch_views::read::revisions;
 use anabranch_views::timers::{self, NotBuilt, Place, Timer};
@@ -19,7 +20,6 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::gateway::{AppendError, Call, Gateway};
-use crate::shard::{Shard, ShardState};
 
 /// Most timers in one append, and the size after which it takes no more.
 const BATCH_TIMERS: usize = 250;

@@ -5,10 +5,10 @@
 use anabranch_core::atlas::access::{Rule, Streams, Verb};
 use anabranch_core::{EventId, Refusal, RegionName, groups, prepared};
 use anabranch_log::store::PlacedEvent;
+use anabranch_shard::Shard;
 
 use super::{events_of, unreadable};
 use crate::gateway::Pass;
-use crate::shard::Shard;
 
 impl Pass {
     /// Returns the name under which the store keeps a transaction of this caller.

@@ -8,10 +8,9 @@ use anabranch_core::kafka::{STAGED_PREFIX, STAGED_STREAM};
 use anabranch_core::{Event, prepared};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
+use anabranch_shard::ShardState;
+use anabranch_shard::copies::{first_open, named_by, nearest, streams_in};
 use anabranch_views::read::revisions;
-
-use crate::shard::ShardState;
-use crate::shard::copies::{first_open, named_by, nearest, streams_in};
 
 /// Reserved streams of one name of transactions.
 pub(super) struct Reservation {

@@ -12,10 +12,10 @@ use anabranch_core::region::Region;
 use anabranch_core::system::SystemStream;
 use anabranch_core::{Event, Origin, ShardId, kafka, prepared, retention, timer};
 use anabranch_log::store::{Store, StoreError};
+use anabranch_shard::{Shard, ShardState};
 
 use super::reserved::{self, Reservation};
 use crate::gateway::Pass;
-use crate::shard::{Shard, ShardState};
 
 impl Pass {
     /// Key of the metadata with the name of the author.
