@@ -7,6 +7,7 @@ pub(crate) mod invariants;
 pub(crate) mod machine;
 pub(crate) mod missing_payloads;
 pub mod order;
+pub(crate) mod remedies;
 pub(crate) mod siblings;
 pub mod snapshot;
 pub mod state;

@@ -39,20 +39,19 @@ use anabranch_core::sequencer::{Finding, Searched, Sequencer, Submission, Ticket
 use anabranch_core::signing::Scheme;
 use anabranch_core::{Origin, RegionName};
 use anabranch_gossip::{Gossip, Sink};
-use anabranch_log::{Log, Room};
+use anabranch_log::Log;
 use anabranch_raft::{Leadership, ProposeError, Proposed, RaftGroup};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use self::answers::Waiter;
-use self::append::{AppendError, weight};
+use self::append::AppendError;
 use self::collect::collect;
 use self::idle::next_refused;
-pub use self::may_write::changes_class;
-use self::may_write::{Aside, Memory};
+use self::may_write::Aside;
 use self::turns::{Fact, Look, ON_THEIR_WAY, Turn, Turns, may_promise};
 use self::upgrade::Upgrade;
 use self::votes::Votes;
@@ -64,8 +63,11 @@ use crate::exchange::forks::watch_forks;
 use crate::exchange::inlet::{Inlet, InletSink};
 use crate::exchange::recall::Recall;
 use crate::exchange::witnesses::gather;
-use crate::guard::fitness::{Fitness, WORD, Watch};
-use crate::guard::room::lack_for;
+use crate::guard::fitness::{WORD, Watch};
+use crate::guard::may_write::{Fitness, Guard, has_room_for_imports, lack_for};
+use crate::guard::weight::weight;
+
+pub use self::may_write::changes_class;
 
 /// Longest time that a quorum may take to confirm a refusal.
 const CONFIRM: Duration = Duration::from_secs(2);
@@ -140,6 +142,8 @@ pub(crate) struct Lead {
     pub(crate) log: Log,
     pub(crate) inlet: Arc<Inlet>,
     pub(crate) wishes: Arc<Wishes>,
+    /// Notified of offers, of evidence and of wishes.
+    pub(crate) news: Arc<Notify>,
     pub(crate) gossip: Arc<watch::Receiver<Option<Gossip>>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) seeds: Arc<dyn Seeds>,
@@ -235,7 +239,7 @@ impl Lead {
             term,
             own: own.clone(),
             sequencer,
-            memory: Memory::Whole,
+            guard: Guard::new(own.clone(), Arc::clone(&self.inlet.evidence)),
             votes: Votes::default(),
             changes: None,
             on_their_way: FuturesOrdered::new(),
@@ -275,9 +279,9 @@ impl Lead {
         self.pull(false);
         self.inlet.set(None);
         self.watch.end();
-        let memory = std::mem::replace(&mut reign.memory, Memory::Whole);
+        let forgetful = reign.guard.forgetful().cloned();
         reign.settle().await;
-        if let Memory::Forgetful(forgetful) = memory {
+        if let Some(forgetful) = forgetful {
             if !forgetful.has_forked() {
                 self.renew(term, &forgetful.origin).await;
             }
@@ -345,7 +349,7 @@ struct Reign {
     term: u64,
     own: Origin,
     sequencer: Sequencer,
-    memory: Memory,
+    guard: Guard,
     votes: Votes,
     /// Number of changes of the members that this leadership has seen.
     changes: Option<usize>,
@@ -366,7 +370,7 @@ impl Reign {
         let mut applied = lead.state.applied();
         let mut stop = lead.stop.clone();
         let mut gossip = (*lead.gossip).clone();
-        let inlet = Arc::clone(&lead.inlet);
+        let news = Arc::clone(&lead.news);
         // A renewal of an earlier leadership may land late.
         while !self.over && lead.state.region(|region| region.origin() == Some(&self.own)) {
             self.follow_changes(lead);
@@ -393,7 +397,7 @@ impl Reign {
                 Some((ticket, result)) = self.on_their_way.next() => self.landed(ticket, result),
                 Some(aside) = self.aside.next() => self.went_aside(lead, aside),
                 () = until(gathers) => {}
-                () = inlet.offered.notified(), if look.is_some() => {}
+                () = news.notified(), if look.is_some() => {}
                 job = lead.jobs.recv(), if look.is_some() && !waits => match job {
                     Some(job) => first = Some(job),
                     None => return,
@@ -476,7 +480,8 @@ impl Reign {
         let (fitness, time_ms) = self.fitness(lead);
         if fitness != Fitness::Fit {
             // None of these appends was taken up, so callers may send them to this leader again.
-            let refusal = fitness.refusal().unwrap_or_else(|| AppendError::not_leader(None));
+            let refusal =
+                fitness.refusal().map_or_else(|| AppendError::not_leader(None), Into::into);
             return refuse_all(jobs, &refusal);
         }
         let (mut submissions, replies): (Vec<_>, Vec<_>) =
@@ -524,7 +529,7 @@ impl Reign {
     /// or if the log has no room. The events then wait, and in the end their senders wait too.
     fn import(&mut self, lead: &Lead, time_ms: u64) -> bool {
         // Votes may change from whom events may be taken.
-        if lead.log.room() != Room::Ok || self.sequencer.awaits_votes() {
+        if !has_room_for_imports(&lead.log) || self.sequencer.awaits_votes() {
             return false;
         }
         let now = Instant::now();

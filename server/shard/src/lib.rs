@@ -1,16 +1,22 @@
 //! One shard of this node: its Raft group, the applied state and, while this node leads, the sequencer.
 //!
 //! ```text
-//!  append ──► lead (sequencer) ──► raft ──► machine (apply) ──► state ──► readers, gossip, order
-//!  gossip ──► inlet (importer) ──┘                                └──► checkpoints
+//!  append ──► lead (sequencer) ──► raft ──► apply (machine) ──► state ──► readers, gossip, upkeep
+//!  gossip ──► exchange (importer) ──┘
 //! ```
 //!
-//! [`state`] is what all readers look at; only [`machine`] changes it. [`lead`] works while this node leads,
-//! and only it proposes commands. [`inlet`] takes in what other regions send. [`fitness`] decides, by this
-//! node's clock and the log's memory, if a leader may write. [`order`] follows the global order in the
-//! background.
+//! The crate has five rooms, and each knows only those before it:
+//!
+//! 1. [`apply`] has the state that all others read, and alone changes it.
+//! 2. [`guard`] decides what a leader may write.
+//! 3. [`exchange`] talks with other regions.
+//! 4. [`lead`] works while this node leads, and alone proposes commands.
+//! 5. [`upkeep`] deletes, compacts, archives and repairs in the background.
+//!
+//! [`Shard`] is the handle of them all. Each room adds its own methods to it.
 
 mod apply;
+mod config;
 mod exchange;
 mod guard;
 mod lead;
@@ -23,9 +29,10 @@ pub use apply::copies::find_in_open_copies;
 pub use apply::machine::{saved_state, withheld_on_disk};
 pub use apply::missing_payloads::Incomplete;
 pub use apply::siblings::Siblings;
-pub use apply::state::{Applied, BackupStatus, ShardState};
+pub use apply::state::{Applied, BackupStatus, Integrity, ShardState};
 pub use apply::tally::{Tally, Written};
 pub use apply::{copies, order, snapshot};
+pub use config::{ArchiveTimes, ShardConfig, ShardParts};
 pub use exchange::forks::{COMPARE_HEADS, Fork, Heads, compare_with};
 pub use exchange::founders::{ask_founders, founders_as_answer};
 pub use exchange::payloads::{caution, named_categories, was_holder};
@@ -40,9 +47,8 @@ pub use lead::rules::{GroupStep, GroupSteps, converge_rules, group_place};
 pub use lead::wishes::Ballot;
 pub use lead::{SESSIONS_OPEN_WITHIN, changes_class};
 pub use memory::ShardMemory;
-pub use open::{ArchiveTimes, OpenError, ShardConfig, ShardParts};
+pub use open::OpenError;
 pub use upkeep::lost_parts::GiveUpError;
-pub use upkeep::repair::Integrity;
 
 use std::sync::{Arc, Weak};
 
@@ -58,11 +64,12 @@ use anabranch_views::aggregates::Aggregates;
 use anabranch_views::conflicts::Conflicts;
 use anabranch_views::timers::Timers;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use exchange::inlet::Inlet;
+use guard::evidence::Evidence;
 use lead::Job;
 use lead::wishes::Wishes;
 
@@ -79,7 +86,10 @@ struct Inner {
     log: anabranch_log::Log,
     machine: Arc<apply::machine::Checkpointer>,
     inlet: Arc<Inlet>,
+    evidence: Arc<Evidence>,
     wishes: Arc<Wishes>,
+    /// Wakes the leader.
+    news: Arc<Notify>,
     /// Gossip, for as long as the leader's task runs.
     gossip: Weak<watch::Receiver<Option<Gossip>>>,
     clock: Arc<dyn Clock>,
@@ -248,13 +258,13 @@ impl Shard {
     /// node that leads.
     pub fn call_vote(&self, ballot: Ballot) {
         self.inner.wishes.put(ballot);
-        self.inner.inlet.offered.notify_one();
+        self.inner.news.notify_one();
     }
 
     /// Asks the leader of the shard to give the log a secret, if it has none. Has an effect only on the node that leads.
     pub fn call_for_secret(&self) {
         self.inner.wishes.put_secret();
-        self.inner.inlet.offered.notify_one();
+        self.inner.news.notify_one();
     }
 
     /// Forgets why events of a region are held back. With `via`, also takes them from there without signatures. Both
@@ -300,3 +310,6 @@ impl Shard {
         self.inner.log.close();
     }
 }
+
+#[cfg(test)]
+mod tests;

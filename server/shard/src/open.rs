@@ -3,44 +3,36 @@
 mod repair;
 mod resume;
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anabranch_base::env::{Clock, Net, Seeds, Storage};
-use anabranch_base::keys::Keys;
 use anabranch_core::opaque::Opaque;
 use anabranch_core::region::Region;
-use anabranch_core::signing::Scheme;
 use anabranch_core::{RegionName, ShardId};
-use anabranch_gossip::{Gossip, LiveTls};
-use anabranch_log::derived::Checkpoints;
-use anabranch_log::disk::Disk;
+use anabranch_log::Log;
 use anabranch_log::store::StoreError;
-use anabranch_log::{Log, LogOptions};
-use anabranch_raft::{GroupConfig, Identity, Node, RaftGroup, StartError, Timings};
+use anabranch_raft::{GroupConfig, RaftGroup, StartError};
 use anabranch_views::aggregates::Aggregates;
 use anabranch_views::conflicts::Conflicts;
-use anabranch_views::states::SharedStates;
 use anabranch_views::timers::Timers;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::lead::Lead;
 use super::upkeep::{Purging, Upkeep};
-use super::{BackupCheck, Inner, Shard};
+use super::{Inner, Shard};
 use crate::apply::machine::{Checkpointer, RegionMachine};
 use crate::apply::order;
-use crate::apply::siblings::Siblings;
 use crate::apply::state::ShardState;
 use crate::exchange::inlet::Inlet;
+use crate::guard::backup_check::BackupCheck;
+use crate::guard::evidence::Evidence;
 use crate::guard::fitness::Watch;
 use crate::guard::room;
 use crate::guard::trusted_clock::TrustedClock;
 use crate::lead::absent;
 use crate::lead::wishes::Wishes;
+use crate::{ShardConfig, ShardParts};
 use repair::{repair_for_raft, repaired_log, repaired_state};
 use resume::Resumed;
 
@@ -48,97 +40,6 @@ use resume::Resumed;
 const JOBS_WAITING: usize = 4096;
 /// Bytes of the appends that may wait for the sequencer.
 const JOBS_BYTES: usize = 64 * 1024 * 1024;
-
-/// Settings of a shard.
-#[derive(Debug, Clone)]
-pub struct ShardConfig {
-    /// Number of the shard.
-    pub shard: ShardId,
-    /// Folder of the shard on the disk.
-    pub dir: PathBuf,
-    /// Data folder of the node, which is the root of that disk.
-    pub data_dir: PathBuf,
-    /// Nodes of the region that the configuration names.
-    pub nodes: BTreeMap<u64, Node>,
-    /// Regions that the configuration names, this one included. A new log is born with these as members.
-    pub members: Vec<RegionName>,
-    /// True if a new log joins an installation that exists, instead.
-    pub is_guest: bool,
-    /// True if the log is compared with a backup, and appends wait for [`Shard::set_backup_check`].
-    pub has_backup: bool,
-    /// True if the node encrypts its disk. Copies of its log must then be encrypted too.
-    pub has_disk_key: bool,
-    /// Number of shards of the region.
-    pub shards: u16,
-    /// Timing of heartbeats and elections.
-    pub timings: Timings,
-    /// Largest difference allowed between two clocks.
-    pub drift_max: Duration,
-    /// Bytes of memory for requests that may be retried.
-    pub remembered: usize,
-    /// Pause between two rounds of compaction.
-    pub compact_every: Duration,
-    /// Time from the beginning of one scrub to that of the next.
-    pub scrub_every: Duration,
-    /// Times for the archive, if the log has one.
-    pub archive: Option<ArchiveTimes>,
-    /// Age from which entries may be purged; `None` if they never are.
-    pub purge_after: Option<Duration>,
-    /// Sizes of caches and queues.
-    pub memory: super::ShardMemory,
-    /// Settings of the log.
-    pub log: LogOptions,
-}
-
-/// Times for the archive of a shard.
-#[derive(Debug, Clone, Copy)]
-pub struct ArchiveTimes {
-    /// Age at which segments move there.
-    pub after: Duration,
-    /// Time for which replaced objects stay. Up to that age, entries also stay for a node or a backup that lacks them.
-    pub grace: Duration,
-}
-
-impl ShardConfig {
-    /// Gives a region the limits of its memory.
-    pub(crate) fn limit(&self, region: &mut Region) {
-        region.remember_at_most(self.remembered);
-        region.limit_head_table(self.memory.head_table());
-    }
-}
-
-/// Parts of the node that a shard works with.
-#[derive(Clone)]
-pub struct ShardParts {
-    /// Identity of this node.
-    pub identity: Arc<Identity>,
-    /// Disk that holds the log.
-    pub disk: Arc<dyn Disk>,
-    /// Keys of subjects, if the node has a master key.
-    pub keys: Option<Arc<Keys>>,
-    /// Store for checkpoints.
-    pub checkpoints: Arc<dyn Checkpoints>,
-    /// States of aggregates and conflicts, which all shards of the node share.
-    pub states: Arc<SharedStates>,
-    /// Storage that runs the log's writer.
-    pub storage: Arc<dyn Storage>,
-    /// Network between the nodes.
-    pub net: Arc<dyn Net>,
-    /// Certificates for connections between the nodes.
-    pub tls: Option<LiveTls>,
-    /// Source of time.
-    pub clock: Arc<dyn Clock>,
-    /// Judgement of its wall clock.
-    pub time: Arc<super::NodeTime>,
-    /// Source of randomness.
-    pub seeds: Arc<dyn Seeds>,
-    /// Algorithm of signatures between regions.
-    pub scheme: Arc<dyn Scheme>,
-    /// The other shards of the node.
-    pub siblings: Siblings,
-    /// Gossip of the node, once it runs. It starts after the shards.
-    pub gossip: watch::Receiver<Option<Gossip>>,
-}
 
 /// Reason why a shard did not open.
 #[derive(Debug, thiserror::Error)]
@@ -272,15 +173,17 @@ impl Shard {
         let (jobs, queue) = mpsc::channel(JOBS_WAITING);
         let jobs_room = Arc::new(Semaphore::new(JOBS_BYTES));
         let stop = watch::Sender::new(false);
-        let inlet = Inlet::new().queueing(config.memory.imports);
-        let inlet = Arc::new(inlet.timed_by(Arc::clone(&parts.time)));
+        let news = Arc::new(Notify::new());
+        let evidence = Arc::new(Evidence::new(Arc::clone(&parts.time), Arc::clone(&news)));
+        let inlet = Inlet::new(Arc::clone(&evidence), Arc::clone(&news), config.memory.imports);
+        let inlet = Arc::new(inlet);
         if config.has_backup {
-            inlet.set_backup_check(BackupCheck::Pending);
+            evidence.set_backup_check(BackupCheck::Pending);
         }
         let wishes = Arc::new(Wishes::default());
         let watch = Watch::new(
             Arc::clone(&parts.clock),
-            Arc::clone(&inlet),
+            Arc::clone(&evidence),
             parts.identity.region().clone(),
             &config.members,
             config.drift_max,
@@ -297,6 +200,7 @@ impl Shard {
             log: log.clone(),
             inlet: Arc::clone(&inlet),
             wishes: Arc::clone(&wishes),
+            news: Arc::clone(&news),
             gossip: Arc::new(parts.gossip),
             clock: Arc::clone(&parts.clock),
             seeds: parts.seeds,
@@ -341,7 +245,8 @@ impl Shard {
             checkpointer: Arc::clone(&machine),
             every: config.compact_every,
         };
-        let clock = TrustedClock { clock: Arc::clone(&parts.clock), inlet: Arc::clone(&inlet) };
+        let clock =
+            TrustedClock { clock: Arc::clone(&parts.clock), evidence: Arc::clone(&evidence) };
         let purging = Purging::new(&machine, &raft, &conflicts, clock, stop.subscribe());
         tasks.spawn(upkeep.run(purging, stop.subscribe()));
         let tasks = Mutex::new(tasks);
@@ -354,7 +259,9 @@ impl Shard {
             log,
             machine,
             inlet,
+            evidence,
             wishes,
+            news,
             gossip,
             clock: parts.clock,
             scheme: parts.scheme,

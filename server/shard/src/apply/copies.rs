@@ -12,7 +12,7 @@ use anabranch_views::read::revisions;
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::ShardState;
+use super::state::ShardState;
 
 /// Shows `look` each copy of an open transaction with its streams, until it finds something.
 /// A withheld prepare has no streams.

@@ -9,7 +9,7 @@ use anabranch_core::retention::Deleted;
 use anabranch_core::{Command, Context};
 use anabranch_log::index::Frontier;
 
-use crate::Base;
+use super::base::Base;
 
 /// A violated invariant. The shard must stop before it serves or removes anything.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,6 +1,7 @@
 //! State machine that Raft applies committed commands to, and its checkpoints.
 
 mod bases;
+pub(crate) mod compaction;
 mod heads;
 mod lacking;
 mod missing;
@@ -26,10 +27,11 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::adoption::Adoption;
+use super::base::Base;
 use super::order::{decode_marks, encode_marks};
 use super::state::ShardState;
 use super::terms::TermStarts;
-use crate::{Base, ShardConfig, ShardParts};
+use crate::{ShardConfig, ShardParts};
 use heads::Heads;
 
 pub(crate) use bases::{Pinned, forget_derived, renew_states};

@@ -12,7 +12,7 @@ use anabranch_core::{Format, Stamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::ShardState;
+use super::state::ShardState;
 
 /// The other shards of a node. The default has none. Clones share the stamp.
 #[derive(Debug, Clone, Default)]

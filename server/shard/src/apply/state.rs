@@ -19,13 +19,13 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::base::Base;
 use super::missing_payloads::{Incomplete, Missing};
 use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
+use super::remedies::LostParts;
 use super::siblings::Siblings;
 use super::tally::Tally;
 use super::terms::TermStarts;
-use crate::upkeep::lost_parts::LostParts;
-use crate::{Base, Integrity};
 
 /// State of the scheduled backups, as this node knows it. The default stands for no schedule.
 #[derive(Debug, Clone, Default)]
@@ -44,6 +44,17 @@ pub struct BackupStatus {
     pub was_continued: bool,
     /// True if the backup has got other entries since.
     pub has_second_writer: bool,
+}
+
+/// Findings about the files of one shard.
+#[derive(Debug, Clone)]
+pub struct Integrity {
+    /// End of the last whole pass of the scrub, or else the start of the node.
+    pub scrubbed: Instant,
+    /// Start of this node's last whole pass over the archive, in Unix milliseconds. Without one, the time at which it was due.
+    pub archive_scrubbed_ms: Option<u64>,
+    /// Damage that is not repaired: the file, and the reason why it is still damaged.
+    pub damage: Option<String>,
 }
 
 /// Position up to which this node has applied the log.

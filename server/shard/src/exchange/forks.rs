@@ -22,7 +22,8 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::inlet::Inlet;
-use crate::{Shard, ShardState};
+use crate::Shard;
+use crate::apply::state::ShardState;
 
 /// Method of the question, which [`Shard::compare_heads`] answers.
 pub const COMPARE_HEADS: &str = "/anabranch.internal.Shard/CompareHeads";

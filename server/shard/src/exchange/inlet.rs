@@ -2,28 +2,23 @@
 
 mod sink;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anabranch_core::import::{Batch, Held, Importer, Witnesses};
-use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
 use anabranch_core::signing::SignedHead;
 use anabranch_core::{Context, Digest, Origin, RegionName, Seq};
-use anabranch_gossip::{ClockTrust, OfferError};
+use anabranch_gossip::OfferError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::forks::Fork;
 use super::payloads::Waits;
 use crate::apply::state::ShardState;
-use crate::guard::backup_check::BackupCheck;
-use crate::guard::clock_guard::{Judged, Reading, Times};
-use crate::guard::fitness::Forgetful;
-use crate::guard::node_time::NodeTime;
-use crate::memory::ShardMemory;
+use crate::guard::evidence::Evidence;
 
 pub(crate) use sink::InletSink;
 
@@ -31,8 +26,8 @@ pub(crate) use sink::InletSink;
 pub(crate) struct Inlet {
     /// Lock order: the region first, then the importer. The importer may also be locked alone.
     importer: Mutex<Option<Importer>>,
-    /// Notified when another region has offered something.
-    pub(crate) offered: Notify,
+    /// Wakes the leader, when another region has offered something.
+    offered: Arc<Notify>,
     /// Notified when a neighbour has news of a log that has not told its key.
     pub(crate) lacks_key: Notify,
     /// True if the log that lacks the key has joined, or was renewed.
@@ -45,154 +40,34 @@ pub(crate) struct Inlet {
     taken: watch::Sender<u64>,
     /// Changes with every digest heard. Appends that wait for other regions' receipts then look again.
     heard: watch::Sender<u64>,
-    /// Statements of other regions that concern this region. Kept as long as the process runs. No other lock
-    /// is taken while this one is held.
-    about_us: Mutex<AboutUs>,
+    /// Regions that now have another incarnation than the one that this region knows.
+    reborn: Mutex<BTreeMap<RegionName, Origin>>,
+    /// Forks that this leadership has found by comparing with other regions.
+    forks: Mutex<Vec<Fork>>,
+    /// Text for people that says why the log does not get the snapshot that it needs.
+    behind: Mutex<Option<String>>,
     /// Bytes of one origin's bundles that may wait for import.
     queue_bytes: usize,
-    pub(crate) time: Arc<NodeTime>,
-}
-
-/// Knowledge about this region itself, from the other regions and from this node's own clock.
-#[derive(Default)]
-struct AboutUs {
-    /// Times of the other regions' clocks.
-    times: Times,
-    /// Log of this region that `known`, `fork` and `other_life` are about.
-    own: Option<Origin>,
-    /// Last event of this region that each other region holds. It never goes down: a region keeps what it
-    /// holds. Of a region that signs, only what it has proven beyond this log is here.
-    known: BTreeMap<RegionName, Seq>,
-    /// A region that has proven another history of this log, and its last event there.
-    fork: Option<(RegionName, Seq)>,
-    /// Another incarnation of this region that some region knows: the region that knows it, the origin, and
-    /// the last event that it holds of that origin.
-    other_life: Option<(RegionName, Origin, Seq)>,
-    /// True if another region has taken `own` into its log. Then this log is not one that began anew, whatever
-    /// a third region says.
-    is_accepted: bool,
-    /// Regions that were logged as not signing.
-    unsigned: BTreeSet<RegionName>,
-    /// Regions that have said themselves what they hold.
-    spoken: BTreeSet<RegionName>,
-    /// Regions whose leaders have yet to say what they have received of this log.
-    awaited: Vec<RegionName>,
-    /// Regions whose leaders have said that to this process.
-    recalled: BTreeSet<RegionName>,
-    /// Regions that had not answered when this process stopped listening.
-    unheard: Vec<RegionName>,
-    /// Regions that now have another incarnation than the one that this region knows.
-    reborn: BTreeMap<RegionName, Origin>,
-    /// Forks that this leadership has found by comparing with other regions.
-    forks: Vec<Fork>,
-    /// Result of the last comparison with the backup.
-    backup: BackupCheck,
-    /// Result of the last check of this node's own clock.
-    judged: Option<Judged>,
-    /// Text for people that says what is wrong with this node's clock.
-    trouble: Option<String>,
-    /// Text for people that says what this region's log has forgotten.
-    forgetful: Option<String>,
-    /// Text for people that says why the log does not get the snapshot that it needs.
-    behind: Option<String>,
-}
-
-impl AboutUs {
-    /// Forgets what was said about another life of this log.
-    fn follow(&mut self, own: &Origin) {
-        if self.own.as_ref() != Some(own) {
-            self.own = Some(own.clone());
-            self.known.clear();
-            self.fork = None;
-            self.other_life = None;
-            self.is_accepted = false;
-        }
-    }
-
-    fn note_held(&mut self, holder: &RegionName, seq: Seq) {
-        let known = self.known.entry(holder.clone()).or_default();
-        *known = seq.max(*known);
-    }
+    pub(crate) evidence: Arc<Evidence>,
 }
 
 impl Inlet {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(evidence: Arc<Evidence>, offered: Arc<Notify>, queue_bytes: usize) -> Self {
         Self {
             importer: Mutex::new(None),
-            offered: Notify::new(),
+            offered,
             lacks_key: Notify::new(),
             began_as_guest: AtomicBool::default(),
             waits: Waits::default(),
             keyless: Mutex::default(),
             taken: watch::Sender::new(0),
             heard: watch::Sender::new(0),
-            about_us: Mutex::default(),
-            queue_bytes: ShardMemory::default().imports,
-            time: Arc::default(),
+            reborn: Mutex::default(),
+            forks: Mutex::default(),
+            behind: Mutex::default(),
+            queue_bytes,
+            evidence,
         }
-    }
-
-    pub(crate) fn timed_by(self, time: Arc<NodeTime>) -> Self {
-        Self { time, ..self }
-    }
-
-    pub(crate) fn queueing(self, queue_bytes: usize) -> Self {
-        Self { queue_bytes, ..self }
-    }
-
-    /// Gives `look` the times of the other regions' clocks, as far as they are known at `monotonic`.
-    pub(crate) fn with_times<T>(&self, monotonic: Duration, look: impl FnOnce(&Times) -> T) -> T {
-        let times = &mut self.about_us.lock().times;
-        times.expire(monotonic);
-        look(times)
-    }
-
-    /// Returns true if `region` itself has said what it holds and what time it is there.
-    pub(crate) fn has_answered(&self, region: &RegionName) -> bool {
-        let about_us = self.about_us.lock();
-        about_us.spoken.contains(region)
-            && !about_us.awaited.contains(region)
-            && about_us.times.regions().any(|told| told == region)
-    }
-
-    /// Returns true if `region` has told this process, at any time, what it holds of this log.
-    pub(crate) fn has_ever_answered(&self, region: &RegionName) -> bool {
-        let about_us = self.about_us.lock();
-        about_us.recalled.contains(region)
-            || (about_us.spoken.contains(region) && !about_us.awaited.contains(region))
-    }
-
-    pub(crate) fn await_leaders(&self, regions: &[RegionName]) {
-        self.about_us.lock().awaited = regions.to_vec();
-    }
-
-    pub(crate) fn hear_leader(&self, region: &RegionName) {
-        let mut about_us = self.about_us.lock();
-        about_us.awaited.retain(|other| other != region);
-        about_us.recalled.insert(region.clone());
-        self.offered.notify_one();
-    }
-
-    pub(crate) fn set_unheard(&self, regions: Vec<RegionName>) {
-        self.about_us.lock().unheard = regions;
-    }
-
-    pub(crate) fn unheard(&self) -> Vec<RegionName> {
-        self.about_us.lock().unheard.clone()
-    }
-
-    /// Notes the proof that `holder` has events of `own` up to `last`.
-    pub(crate) fn note_held(&self, own: &Origin, holder: &RegionName, last: Seq) {
-        let mut about_us = self.about_us.lock();
-        about_us.follow(own);
-        about_us.note_held(holder, last);
-    }
-
-    /// Notes the proof that `holder` has other events of `own` up to `last` than this log.
-    pub(crate) fn note_fork(&self, own: &Origin, holder: &RegionName, last: Seq) {
-        let mut about_us = self.about_us.lock();
-        about_us.follow(own);
-        about_us.fork = Some((holder.clone(), last));
     }
 
     pub(crate) fn last_received(
@@ -204,35 +79,13 @@ impl Inlet {
         Ok(importer.as_ref().ok_or(OfferError::NotLeader)?.last_received(region, origin))
     }
 
-    /// Returns what this region's log has forgotten, if anything: another branch of `own`, events after `ours`, or another
-    /// incarnation of the region. The last means that the region was started anew under a name that already
-    /// had a history.
-    pub(crate) fn knows_more(&self, own: &Origin, ours: Seq) -> Option<Forgetful> {
-        let about_us = self.about_us.lock();
-        if about_us.own.as_ref() != Some(own) {
-            return None;
-        }
-        if let Some((knows, theirs)) = about_us.fork.clone() {
-            return Some(Forgetful { origin: own.clone(), knows, theirs, ours });
-        }
-        let most = about_us.known.iter().max_by_key(|(_, seq)| **seq);
-        if let Some((knows, &theirs)) = most.filter(|(_, theirs)| **theirs > ours) {
-            return Some(Forgetful { origin: own.clone(), knows: knows.clone(), theirs, ours });
-        }
-        let (knows, origin, theirs) = about_us
-            .other_life
-            .clone()
-            .filter(|_| !about_us.is_accepted || planted::is(Bug::OtherLifeBelieved))?;
-        Some(Forgetful { origin, knows, theirs, ours: Seq(0) })
-    }
-
     pub(crate) fn set_forks(&self, forks: Vec<Fork>) {
-        self.about_us.lock().forks = forks;
+        *self.forks.lock() = forks;
     }
 
     /// Returns the forks that comparisons have shown, and those that the importer has met.
     pub(crate) fn forks(&self) -> Vec<Fork> {
-        let mut forks = self.about_us.lock().forks.clone();
+        let mut forks = self.forks.lock().clone();
         for (origin, held) in self.importer.lock().iter().flat_map(Importer::held) {
             let holder = match held {
                 Held::Fork { .. } => &origin.region,
@@ -244,55 +97,6 @@ impl Inlet {
         forks
     }
 
-    pub(crate) fn set_backup_check(&self, check: BackupCheck) {
-        self.about_us.lock().backup = check;
-        self.offered.notify_one();
-    }
-
-    pub(crate) fn end_wait_for_backup(&self) -> bool {
-        let check = &mut self.about_us.lock().backup;
-        let waits = *check == BackupCheck::Pending;
-        if waits {
-            *check = BackupCheck::Passed;
-            self.offered.notify_one();
-        }
-        waits
-    }
-
-    /// Returns the result of the comparison with the backup. A log that was renewed since then has new numbers.
-    pub(crate) fn backup_check(&self, own: Option<&Origin>) -> BackupCheck {
-        match &self.about_us.lock().backup {
-            BackupCheck::Ahead(ahead) if Some(&ahead.log) != own => BackupCheck::Passed,
-            check => check.clone(),
-        }
-    }
-
-    /// Sets the result of the last check of this node's own clock.
-    pub(crate) fn trust_clock(&self, judged: Judged) {
-        self.about_us.lock().judged = Some(judged);
-    }
-
-    /// Returns how far this node trusts its own clock, which now shows `now`.
-    pub(crate) fn clock_trust(&self, now: Reading) -> ClockTrust {
-        let judged = self.about_us.lock().judged;
-        judged.map_or(ClockTrust::Unproven, |judged| judged.trust_at(now))
-    }
-
-    /// Returns true if this node may act on its clock, which now shows `now`.
-    pub(crate) fn believes_clock(&self, now: Reading) -> bool {
-        self.about_us.lock().judged.is_some_and(|judged| judged.believes(now))
-    }
-
-    /// Sets what is wrong with this node's clock; `None` if nothing is.
-    pub(crate) fn set_trouble(&self, trouble: Option<String>) {
-        self.about_us.lock().trouble = trouble;
-    }
-
-    /// Sets what this region's log has forgotten.
-    pub(crate) fn set_forgetful(&self, forgetful: Option<String>) {
-        self.about_us.lock().forgetful = forgetful;
-    }
-
     /// Sets why the log does not get the snapshot that it needs. Logs each reason once.
     pub(crate) fn set_behind(&self, why: Option<String>) {
         let problem = why.map(|why| {
@@ -300,7 +104,7 @@ impl Inlet {
                 "this region lacks events that are purged: {why} (docs/runbooks/region-set-back.md)"
             )
         });
-        let before = std::mem::replace(&mut self.about_us.lock().behind, problem.clone());
+        let before = std::mem::replace(&mut *self.behind.lock(), problem.clone());
         if problem.is_some() && problem != before {
             tracing::warn!(problem, "this region cannot catch up yet");
         }
@@ -309,7 +113,7 @@ impl Inlet {
     /// Begins a leadership with an empty importer, or ends it with `None`.
     pub(crate) fn set(&self, importer: Option<Importer>) {
         *self.importer.lock() = importer;
-        self.set_forgetful(None);
+        self.evidence.set_forgetful(None);
         self.set_forks(Vec::new());
         self.taken.send_modify(|count| *count += 1);
     }
@@ -378,7 +182,7 @@ impl Inlet {
         let held: BTreeMap<_, _> =
             held.map(|(origin, held)| (origin.clone(), held.clone())).collect();
         drop(importer);
-        let reborn = self.about_us.lock().reborn.values().cloned().collect::<Vec<_>>();
+        let reborn = self.reborn.lock().values().cloned().collect::<Vec<_>>();
         let not_member = |origin: Origin| (origin.clone(), Held::NotMember { origin });
         reborn.into_iter().map(not_member).chain(held).collect()
     }
@@ -393,12 +197,8 @@ impl Inlet {
 
     /// Returns what is wrong with this region itself, if this node leads and knows it.
     pub(crate) fn trouble(&self) -> Option<String> {
-        let about_us = self.about_us.lock();
-        let trouble = about_us.forgetful.clone().or_else(|| about_us.trouble.clone());
-        let trouble = trouble.or_else(|| about_us.behind.clone());
-        let own = about_us.own.clone();
-        drop(about_us);
-        trouble.or_else(|| self.unconfirmed(&own?.region))
+        let trouble = self.evidence.trouble().or_else(|| self.behind.lock().clone());
+        trouble.or_else(|| self.unconfirmed(&self.evidence.own()?.region))
     }
 
     /// Returns the reason if a log of `region` waits for a second witness.
@@ -447,21 +247,6 @@ impl Inlet {
 
     pub(crate) fn heard_moved(&self) -> watch::Receiver<u64> {
         self.heard.subscribe()
-    }
-}
-
-#[cfg(test)]
-impl Inlet {
-    /// Acts as if `region` had said what it holds and what time it is there.
-    pub(crate) fn hear_for_test(
-        &self,
-        region: &RegionName,
-        answer: anabranch_gossip::ClockAnswer,
-        monotonic: Duration,
-    ) {
-        let mut about_us = self.about_us.lock();
-        about_us.spoken.insert(region.clone());
-        about_us.times.hear(region, answer, monotonic);
     }
 }
 

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::{Shard, ShardState};
+use crate::Shard;
+use crate::apply::state::ShardState;
 
 /// Most names in one question, and most keys that an answer adds to these. Without the added ones, each bundle
 /// with a new key would cost a round trip.

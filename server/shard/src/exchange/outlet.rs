@@ -179,11 +179,11 @@ impl Source for Outlet {
     }
 
     fn clock_trust(&self, unix_ms: u64) -> ClockTrust {
-        self.inlet.clock_trust(Reading { unix_ms, monotonic: self.clock.monotonic() })
+        self.inlet.evidence.clock_trust(Reading { unix_ms, monotonic: self.clock.monotonic() })
     }
 
     fn counted_time(&self) -> Option<bytes::Bytes> {
-        self.inlet.time.tell()
+        self.inlet.evidence.time.tell()
     }
 
     fn changed(&self) -> watch::Receiver<u64> {

@@ -22,7 +22,8 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::inlet::Inlet;
-use crate::{Shard, ShardState};
+use crate::Shard;
+use crate::apply::state::ShardState;
 
 /// Method of the question. Its message is an origin, and [`Shard::last_received`] answers it.
 pub const LAST_RECEIVED: &str = "/anabranch.internal.Shard/LastReceived";
@@ -52,7 +53,7 @@ impl Recall {
             let all = region.regions().iter();
             all.filter(|other| asks && **other != self.own.region).cloned().collect()
         });
-        self.inlet.await_leaders(&others);
+        self.inlet.evidence.await_leaders(&others);
         async move {
             join_all(others.iter().map(|other| self.compare_with(other))).await;
             std::future::pending().await
@@ -67,7 +68,7 @@ impl Recall {
                     Some(head) => self.compare(other, head).await,
                     None => true,
                 };
-                self.inlet.hear_leader(other);
+                self.inlet.evidence.hear_leader(other);
                 if is_compared {
                     return;
                 }
@@ -92,12 +93,12 @@ impl Recall {
     async fn compare(&self, other: &RegionName, head: SignedHead) -> bool {
         let SignedHead { origin, last, chain, .. } = head;
         if self.state.region(|region| region.head(&origin).seq < last) {
-            self.inlet.note_held(&origin, other, last);
+            self.inlet.evidence.note_held(&origin, other, last);
             return false;
         }
         let state = Arc::clone(&self.state);
         if blocking(move || state.contradicts(&origin, last, chain)).await {
-            self.inlet.note_fork(&self.own, other, last);
+            self.inlet.evidence.note_fork(&self.own, other, last);
         }
         true
     }
@@ -157,12 +158,12 @@ impl Shard {
         }
         let own = self.raft().identity().region();
         let mut members = self.state().region(|region| region.members().to_vec());
-        members.retain(|other| other != own && !inner.inlet.has_ever_answered(other));
+        members.retain(|other| other != own && !inner.evidence.has_ever_answered(other));
         members
     }
 
     /// Returns the regions that had not answered when this process stopped listening, and began to write.
     pub fn unheard_at_start(&self) -> Vec<RegionName> {
-        self.inner.inlet.unheard()
+        self.inner.evidence.unheard()
     }
 }

@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::inlet::Inlet;
-use crate::{Shard, ShardState};
+use crate::Shard;
+use crate::apply::state::ShardState;
 
 /// Longest wait for a testimony.
 const TESTIFY_WITHIN: Duration = Duration::from_secs(3);

@@ -8,7 +8,6 @@ use anabranch_core::{Dot, Origin, Refusal, Seq};
 
 use super::fitness::Forgetful;
 use crate::Shard;
-use crate::lead::append::AppendError;
 
 /// State of the comparison on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,10 +46,10 @@ impl BackupAhead {
     }
 
     /// Returns the refusal of an append to a log whose last own event is `ours`.
-    pub(crate) fn refusal(&self, ours: Seq) -> AppendError {
+    pub(crate) fn refusal(&self, ours: Seq) -> Refusal {
         let region = self.log.region.clone();
         let theirs = self.last.as_ref().map_or(0, |last| last.seq.0);
-        Refusal::Forgetful { region, theirs, ours: ours.0, why: self.to_string() }.into()
+        Refusal::Forgetful { region, theirs, ours: ours.0, why: self.to_string() }
     }
 }
 
@@ -58,16 +57,16 @@ impl Shard {
     /// Returns the state of the comparison of this log with its backup.
     pub fn backup_check(&self) -> BackupCheck {
         let own = self.state().region(|region| region.origin().cloned());
-        self.inner.inlet.backup_check(own.as_ref())
+        self.inner.evidence.backup_check(own.as_ref())
     }
 
     /// Lets appends go on, unless there is a result already. Returns false in that case.
     pub fn end_wait_for_backup(&self) -> bool {
-        self.inner.inlet.end_wait_for_backup()
+        self.inner.evidence.end_wait_for_backup()
     }
 
     /// Sets the result of a comparison.
     pub fn set_backup_check(&self, check: BackupCheck) {
-        self.inner.inlet.set_backup_check(check);
+        self.inner.evidence.set_backup_check(check);
     }
 }

@@ -1,14 +1,7 @@
-//! Fitness of a leader: what this node may write while it leads.
+//! Watches this node's clock, and listens to the other regions before a leader's first append.
 //!
-//! Three things forbid a leader to write events of its own region:
-//!
-//! - A wall clock that is not trusted ([`ClockGuard`], [`node_time`](super::node_time)).
-//! - A log that has *forgotten*: another region holds more of this region's events than its own log, or others.
-//!   This region's disks were then set back to an older copy, and new events would use numbers a second time.
-//! - A backup that is ahead of the log ([`BackupAhead`]). It proves the same.
-//!
-//! A node learns the first two from the other regions. So a fresh process listens to them before its first append as a
-//! leader. It listens only for a moment, because a region that is cut off must serve.
+//! Only they can tell that a clock is wrong, or that a log has forgotten events. A fresh process listens only for a moment,
+//! because a region that is cut off must serve.
 //!
 //! A node need not listen if it followed a leader that had listened. What that leader knew about the log is
 //! true of every log that can be elected after it, and this node's clock agrees with the stamps that the
@@ -23,12 +16,11 @@ use anabranch_core::{Origin, RegionName, Seq, Stamp};
 use anabranch_gossip::ClockTrust;
 use anabranch_raft::GroupStatus;
 
-use super::backup_check::BackupAhead;
 use super::clock_guard::{ClockDoubted, ClockGuard, LEAP, Reading};
+use super::evidence::Evidence;
+use super::may_write::Fitness;
 use super::node_time::Verdict;
 use super::pace::Pace;
-use crate::exchange::inlet::Inlet;
-use crate::lead::append::AppendError;
 
 /// Time that a fresh process listens for regions that it does not hear.
 const LISTEN: Duration = Duration::from_secs(2);
@@ -88,38 +80,10 @@ impl Forgetful {
     }
 }
 
-/// Fitness of a leader: what it may do now.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fitness {
-    /// It may do everything.
-    Fit,
-    /// It may do nothing yet. It listens to the other regions, reads the backup, or checks that it still leads.
-    Waits,
-    /// It may import, but not append or promise time, because its clock is not trusted.
-    Doubted(ClockDoubted),
-    /// It may do nothing any more. An import would raise its clock. That would promise that the region has no
-    /// other events below that time, which is not true.
-    Forgetful(Box<Forgetful>),
-    /// It may do nothing either. Only an operator can bring back what the backup has beyond the log's last own event.
-    BehindBackup(Arc<BackupAhead>, Seq),
-}
-
-impl Fitness {
-    /// Returns the reason why appends are refused, if they are.
-    pub(crate) fn refusal(&self) -> Option<AppendError> {
-        match self {
-            Self::Fit | Self::Waits => None,
-            Self::Doubted(doubted) => Some(AppendError::from(doubted)),
-            Self::Forgetful(forgetful) => Some(AppendError::from(&**forgetful)),
-            Self::BehindBackup(ahead, ours) => Some(ahead.refusal(*ours)),
-        }
-    }
-}
-
 /// Watch over this node's clock and the log's memory, for as long as the process runs.
 pub(crate) struct Watch {
     clock: Arc<dyn Clock>,
-    inlet: Arc<Inlet>,
+    evidence: Arc<Evidence>,
     region: RegionName,
     others: Vec<RegionName>,
     /// True if a region is invited, and not a member yet.
@@ -147,7 +111,7 @@ pub(crate) struct Watch {
 impl Watch {
     pub(crate) fn new(
         clock: Arc<dyn Clock>,
-        inlet: Arc<Inlet>,
+        evidence: Arc<Evidence>,
         region: RegionName,
         members: &[RegionName],
         drift_max: Duration,
@@ -157,7 +121,7 @@ impl Watch {
         let listened = others.is_empty();
         Self {
             clock,
-            inlet,
+            evidence,
             region,
             others,
             has_guests: false,
@@ -200,11 +164,11 @@ impl Watch {
     fn check(&mut self, now: Reading, last: Stamp) -> Result<(), ClockDoubted> {
         self.guard.know_log(now, last.unix_ms());
         self.pace.note(now.monotonic, last);
-        let checked = self.inlet.with_times(now.monotonic, |times| self.guard.check(now, times));
-        let checked = checked.and_then(|()| self.inlet.time.check_not_outvoted());
+        let checked = self.evidence.with_times(now.monotonic, |times| self.guard.check(now, times));
+        let checked = checked.and_then(|()| self.evidence.time.check_not_outvoted());
         let judged = self.guard.judged(now, &checked);
         let listens = self.leads && !self.listened;
-        self.inlet.trust_clock(if listens { judged.while_listening() } else { judged });
+        self.evidence.trust_clock(if listens { judged.while_listening() } else { judged });
         checked
     }
 
@@ -220,15 +184,16 @@ impl Watch {
     pub(crate) fn end(&mut self) {
         self.leads = false;
         self.said = None;
-        self.inlet.set_trouble(None);
+        self.evidence.set_trouble(None);
     }
 
     /// Judges this node's clock for a log whose last stamp is `last`. Also returns the best known time in
     /// Unix milliseconds, by which the stamps of other regions are measured.
-    pub(crate) fn judge(&mut self, last: Stamp) -> (Fitness, u64) {
+    pub(super) fn judge(&mut self, last: Stamp) -> (Fitness, u64) {
         let now = Reading::of(&*self.clock);
         let checked = self.check(now, last);
-        let time_ms = self.guard.time_ms(now).max(self.inlet.time.stamps_from_ms(now).unwrap_or(0));
+        let time_ms =
+            self.guard.time_ms(now).max(self.evidence.time.stamps_from_ms(now).unwrap_or(0));
         if self.listens(now, last) || self.awaits_nodes(now) {
             return (Fitness::Waits, time_ms);
         }
@@ -258,7 +223,7 @@ impl Watch {
     /// If it is only a little behind, the stamp may be the right time, and a timer would fire early.
     pub(crate) fn is_behind_stamps(&self, unix_ms: u64, stamp_ms: u64) -> bool {
         stamp_ms > unix_ms + ms(LEAP)
-            && matches!(self.inlet.time.verdict(), Verdict::Trusted | Verdict::Stepped)
+            && matches!(self.evidence.time.verdict(), Verdict::Trusted | Verdict::Stepped)
     }
 
     /// Returns the age in stamps of a request that was first sent `ago`; see [`Pace::age`].
@@ -272,16 +237,20 @@ impl Watch {
     }
 
     fn listens(&mut self, now: Reading, last: Stamp) -> bool {
-        self.listened |= self.told_whole && self.inlet.clock_trust(now) == ClockTrust::Proven;
+        self.listened |= self.told_whole && self.evidence.clock_trust(now) == ClockTrust::Proven;
         if self.listened {
             return false;
         }
         let since = *self.listening_since.get_or_insert(now.monotonic);
-        let unheard: Vec<_> =
-            self.others.iter().filter(|other| !self.inlet.has_answered(other)).cloned().collect();
+        let unheard: Vec<_> = self
+            .others
+            .iter()
+            .filter(|other| !self.evidence.has_answered(other))
+            .cloned()
+            .collect();
         let leapt = last > Stamp::ZERO && now.unix_ms.saturating_sub(last.unix_ms()) > ms(LEAP);
         let hears_none =
-            self.inlet.with_times(now.monotonic, |times| times.regions().next().is_none());
+            self.evidence.with_times(now.monotonic, |times| times.regions().next().is_none());
         let patience = if hears_none && leapt { LISTEN_AFTER_LEAP } else { LISTEN };
         // A guest holds back stamps from the future too, and could not join until their time.
         let awaits_guest = hears_none && leapt && self.has_guests && !self.has_judged;
@@ -289,14 +258,15 @@ impl Watch {
             || now.monotonic.saturating_sub(since) >= patience;
         if self.listened && !unheard.is_empty() {
             tracing::info!(region = %self.region, ?unheard, "continuing without an answer of some regions");
-            self.inlet.set_unheard(unheard);
+            self.evidence.set_unheard(unheard);
         }
         !self.listened
     }
 
     /// Returns true while a new leader waits for the time of another node of its region.
     fn awaits_nodes(&self, now: Reading) -> bool {
-        now.monotonic < self.leads_since + LISTEN && self.inlet.time.verdict() == Verdict::Unheard
+        now.monotonic < self.leads_since + LISTEN
+            && self.evidence.time.verdict() == Verdict::Unheard
     }
 
     fn ahead(&self, time_ms: u64, last: Stamp) -> Option<String> {
@@ -324,7 +294,7 @@ impl Watch {
         if self.said.as_ref() != Some(&about) {
             let trouble = format!("{doubted} (docs/runbooks/clock.md)");
             tracing::error!(region = %self.region, trouble, "this region writes no events now");
-            self.inlet.set_trouble(Some(trouble));
+            self.evidence.set_trouble(Some(trouble));
             self.said = Some(about);
         }
     }
@@ -339,7 +309,7 @@ impl Watch {
             }
             None => tracing::info!(region = %self.region, "the clock is trusted again"),
         }
-        self.inlet.set_trouble(trouble.clone());
+        self.evidence.set_trouble(trouble.clone());
         self.said = trouble;
     }
 

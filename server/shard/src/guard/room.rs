@@ -4,21 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::Event;
-use anabranch_core::atlas::access::AUDIT_ALLOWED;
-use anabranch_core::sequencer::Submission;
-use anabranch_core::system::{SystemStream, is_marker};
-use anabranch_log::{Lack, Log, Room};
+use anabranch_log::{Lack, Room};
 use anabranch_raft::RaftGroup;
 use tokio::sync::watch;
 
 use crate::apply::machine::Checkpointer;
-use crate::lead::append::weight;
 
 /// Time between two checks of the disk.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Largest append that a full disk takes.
-const DELETION_BYTES_MAX: usize = 64 * 1024;
 
 /// Checks the disk until `stop`. It runs on every node, leader or not, since each node has its own disk.
 pub(crate) async fn keep(
@@ -49,22 +42,5 @@ fn check(Checkpointer { log, config, parts, .. }: &Checkpointer, raft: &RaftGrou
             .is_some_and(|free| free < config.log.reserve_bytes);
     if !is_hopeless {
         log.restore_reserve();
-    }
-}
-
-/// Returns what the log lacks for this append. A full disk still takes those that free space.
-pub(crate) fn lack_for(log: &Log, submission: &Submission) -> Option<Lack> {
-    let lack = log.lack()?;
-    let is_deletion = submission.request.events.iter().all(frees_space)
-        && weight(submission) <= DELETION_BYTES_MAX;
-    (!is_deletion || !log.has_room_for_deletions()).then_some(lack)
-}
-
-fn frees_space(event: &Event) -> bool {
-    match SystemStream::of(&event.stream) {
-        Some(SystemStream::Retention | SystemStream::Metadata) => true,
-        // A change is recorded before it is made.
-        Some(SystemStream::Audit) => event.kind == AUDIT_ALLOWED,
-        _ => is_marker(&event.kind),
     }
 }

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::event::Event;
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::query::Condition;
 use anabranch_core::region::Receipt;
 use anabranch_core::sequencer::{Finding, Submission};
 use anabranch_core::stamp::ClockBehind;
-use anabranch_core::{Context, Limits, ReadOrder, Refusal, SessionToken, Stamp, timer};
+use anabranch_core::{Context, ReadOrder, Refusal, SessionToken, Stamp};
 use anabranch_log::Lack;
 use anabranch_raft::{Leadership, Node};
 use anabranch_views::read::last_stamps;
@@ -18,8 +16,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Claim, Done, Job};
 use crate::Shard;
-use crate::guard::clock_guard::ClockDoubted;
-use crate::guard::fitness::Forgetful;
+use crate::guard::may_write::lack_for;
+use crate::guard::weight::weight;
 
 /// Result of an append.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,22 +120,6 @@ impl From<ClockBehind> for AppendError {
     }
 }
 
-impl From<&ClockDoubted> for AppendError {
-    fn from(doubted: &ClockDoubted) -> Self {
-        let (off, allowed) = doubted.off_and_allowed();
-        Refusal::ClockWrong { off, allowed, why: doubted.to_string() }.into()
-    }
-}
-
-impl From<&Forgetful> for AppendError {
-    fn from(forgetful: &Forgetful) -> Self {
-        let region = forgetful.knows.clone();
-        let theirs = forgetful.theirs.0;
-        let ours = forgetful.ours.0;
-        Refusal::Forgetful { region, theirs, ours, why: forgetful.to_string() }.into()
-    }
-}
-
 /// The refusal of an append that the leader did not begin with in time. It may be listening to other
 /// regions before its first append, or hear no quorum.
 const NOT_TAKEN_UP: &str =
@@ -186,7 +168,7 @@ impl Shard {
         submission: Submission,
         found: Option<Box<Finding>>,
     ) -> Result<Appended, AppendError> {
-        if let Some(lack) = crate::guard::room::lack_for(&self.inner.log, &submission) {
+        if let Some(lack) = lack_for(&self.inner.log, &submission) {
             return Err(lack.into());
         }
         if let Leadership { mine: false, leader, .. } = &*self.inner.raft.leadership().borrow() {
@@ -299,54 +281,6 @@ impl Shard {
     }
 }
 
-/// Returns an upper bound of the bytes that a submission takes in the log. It limits bundles and queues.
-pub(crate) fn weight(submission: &Submission) -> usize {
-    let entry = |(key, value): (&String, &String)| key.len() + value.len() + 16;
-    let event = |event: &Event| {
-        let texts = event.stream.len() + event.kind.len();
-        64 + texts + event.payload.len() + event.metadata.iter().map(entry).sum::<usize>()
-    };
-    let events = &submission.request.events;
-    let cancelled = events.iter().map(Event::may_cancel).sum::<usize>().min(timer::CANCELLED_MAX);
-    // JSON takes up to six bytes for one.
-    let condition = |Condition { query, within, .. }: &Condition| {
-        let names = query.names().chain([within.name()]).map(|name| 6 * name.len() + 3);
-        64 + 24 * query.items.len() + names.sum::<usize>()
-    };
-    64 + submission.condition.as_deref().map_or(0, condition)
-        + events.iter().map(event).sum::<usize>()
-        + cancelled * (128 + Limits::DEFAULT.name_bytes)
-}
-
 fn stopped() -> AppendError {
     AppendError::stopped("the node is shutting down")
-}
-
-#[cfg(test)]
-mod tests {
-    use anabranch_core::{EventId, Request};
-
-    use super::*;
-
-    #[test]
-    fn a_submission_never_takes_more_of_the_log_than_it_weighs() {
-        let event = |texts: usize, entries: usize| Event {
-            stream: "s".repeat(texts),
-            id: Some(EventId([1; 16])),
-            kind: "k".repeat(texts),
-            metadata: (0..entries).map(|nth| (format!("{nth:04}"), "v".repeat(texts))).collect(),
-            payload: vec![0; texts].into(),
-        };
-        for (texts, entries) in [(0, 0), (1, 64), (200, 64), (20_000, 1)] {
-            let request = Request { producer: None, events: vec![event(texts, entries); 3] };
-            let mut encoded = Vec::new();
-            request.encode(&mut encoded);
-            let weight = weight(&Submission::from(request));
-            let bytes = encoded.len();
-            assert!(
-                bytes <= weight && weight < bytes + 64 * (4 + 3 * entries),
-                "{bytes}, {weight}"
-            );
-        }
-    }
 }

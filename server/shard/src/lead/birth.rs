@@ -9,7 +9,8 @@ use anabranch_raft::{Leadership, Proposed};
 use tokio::sync::watch;
 
 use super::{CONFIRM, Lead, Reign};
-use crate::ask_founders;
+use crate::exchange::founders::ask_founders;
+use crate::guard::may_write::has_room_for_decisions;
 
 /// Pause before a guest asks the other regions again.
 const ASK_EVERY: Duration = Duration::from_millis(200);
@@ -131,7 +132,7 @@ impl Lead {
 impl Reign {
     /// Gives the log a secret, if an operator has asked for that. Returns false if there is nothing to write.
     pub(super) fn sign(&mut self, lead: &Lead) -> bool {
-        let is_asked = lead.log.lack().is_none() && lead.wishes.take_secret();
+        let is_asked = has_room_for_decisions(&lead.log) && lead.wishes.take_secret();
         if is_asked {
             let command = self.sequencer.sign(lead.secret());
             self.propose(lead, command);

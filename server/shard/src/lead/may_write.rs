@@ -1,5 +1,4 @@
-//! Checks that a leader makes before it writes: its clock and the log's memory (see
-//! [`fitness`](crate::guard::fitness)), and the regions that it does not hear.
+//! Carries out what the [guard](crate::guard::may_write) decides, and finds the regions that the leader does not hear.
 
 use std::time::Duration;
 
@@ -7,27 +6,12 @@ use anabranch_core::RegionName;
 use anabranch_core::class::is_of_classes;
 use anabranch_core::sequencer::Submission;
 use futures_util::FutureExt;
-use tokio::time::Instant;
 
 use super::{CONFIRM, Lead, Reign};
-use crate::BackupCheck;
-use crate::guard::fitness::{Fitness, Forgetful};
+use crate::guard::may_write::Fitness;
 
 /// Longest time that another node has to take over the lead.
 const HAND_OVER: Duration = Duration::from_secs(3);
-
-/// Memory of the log: does it hold all events that its region ever wrote?
-pub(super) enum Memory {
-    /// It does, as far as is known.
-    Whole,
-    /// Another region seems to hold more, so a quorum is asked if this node still leads. If another node
-    /// leads, that node's log is the one to compare with.
-    Asked,
-    /// No quorum confirmed that this node leads. It is asked again at this time.
-    Unsure(Instant),
-    /// It does not.
-    Forgetful(Box<Forgetful>),
-}
 
 /// Result of a task that ran beside the commands.
 pub(super) enum Aside {
@@ -65,53 +49,22 @@ impl Lead {
 impl Reign {
     /// Returns what this leader may do, and the best known time in Unix milliseconds.
     pub(super) fn fitness(&mut self, lead: &mut Lead) -> (Fitness, u64) {
-        let (fitness, time_ms) = lead.watch.judge(self.sequencer.last_stamp());
-        let fitness = self.check_backup(lead).or_else(|| self.recall(lead)).unwrap_or(fitness);
-        lead.raft.tell_whole(matches!(fitness, Fitness::Fit | Fitness::Doubted(_)));
+        let (fitness, time_ms) = self.guard.judge(&mut lead.watch, &self.sequencer);
+        if self.guard.take_question() {
+            self.ask_quorum(lead);
+        }
+        lead.raft.tell_whole(fitness.is_whole());
         (fitness, time_ms)
     }
 
-    /// Returns a fitness only if the backup forbids writing. It comes before the word of other regions, because
-    /// that renews the log, and the seal that follows would give up the events that only the backup has.
-    fn check_backup(&self, lead: &Lead) -> Option<Fitness> {
-        match lead.inlet.backup_check(Some(&self.own)) {
-            BackupCheck::Passed => None,
-            BackupCheck::Pending => Some(Fitness::Waits),
-            BackupCheck::Ahead(ahead) => {
-                let ours = self.sequencer.frontier().seq(&self.own);
-                let known = lead.inlet.knows_more(&self.own, ours);
-                let is_covered = known.is_some_and(|known| ahead.is_covered_by(&known));
-                (!is_covered).then_some(Fitness::BehindBackup(ahead, ours))
-            }
-        }
-    }
-
-    /// Compares this region's events in the log, and on their way into it, with those that other regions
-    /// hold. Returns a fitness only if another region holds more.
-    fn recall(&mut self, lead: &Lead) -> Option<Fitness> {
-        let ours = self.sequencer.frontier().seq(&self.own);
-        if lead.inlet.knows_more(&self.own, ours).is_none() {
-            self.memory = Memory::Whole;
-            return None;
-        }
-        match &self.memory {
-            Memory::Forgetful(forgetful) => return Some(Fitness::Forgetful(forgetful.clone())),
-            Memory::Asked => {}
-            Memory::Unsure(until) if Instant::now() < *until => {}
-            Memory::Unsure(_) | Memory::Whole => {
-                self.memory = Memory::Asked;
-                let raft = lead.raft.clone();
-                let mut applied = lead.state.applied();
-                let leads = async move {
-                    let Ok(index) = raft.read_index(CONFIRM).await else {
-                        return Aside::Leads(false);
-                    };
-                    Aside::Leads(applied.wait_for(|applied| applied.index >= index).await.is_ok())
-                };
-                self.aside.push(leads.boxed());
-            }
-        }
-        Some(Fitness::Waits)
+    fn ask_quorum(&mut self, lead: &Lead) {
+        let raft = lead.raft.clone();
+        let mut applied = lead.state.applied();
+        let leads = async move {
+            let Ok(index) = raft.read_index(CONFIRM).await else { return Aside::Leads(false) };
+            Aside::Leads(applied.wait_for(|applied| applied.index >= index).await.is_ok())
+        };
+        self.aside.push(leads.boxed());
     }
 
     pub(super) fn went_aside(&mut self, lead: &Lead, aside: Aside) {
@@ -120,18 +73,10 @@ impl Reign {
         // A command of an earlier leadership may have landed late. Then only the prediction has forgotten.
         if lead.state.region(|region| region.head(&self.own).seq > ours) {
             self.over = true;
-            return;
+        } else if let Some(forgetful) = self.guard.hear_quorum(leads, ours) {
+            self.over |= !forgetful.has_forked()
+                && lead.state.region(|region| region.may_renew(&forgetful.origin));
         }
-        let Some(forgetful) = lead.inlet.knows_more(&self.own, ours) else { return };
-        if !leads {
-            self.memory = Memory::Unsure(Instant::now() + CONFIRM);
-            return;
-        }
-        tracing::error!(region = %lead.region, %forgetful, "this region writes no events now");
-        lead.inlet.set_forgetful(Some(forgetful.to_string()));
-        self.over |= !forgetful.has_forked()
-            && lead.state.region(|region| region.may_renew(&forgetful.origin));
-        self.memory = Memory::Forgetful(Box::new(forgetful));
     }
 
     /// Asks another node to lead, if this node's clock is doubted, its disk is full or its log is damaged, and it is time

@@ -20,7 +20,7 @@ use anabranch_core::limits::IMPORT_BYTES;
 use anabranch_log::Room;
 use tokio::time::Instant;
 
-use crate::guard::fitness::Fitness;
+use crate::guard::may_write::Fitness;
 
 /// Number of commands that may be on their way through Raft at the same time.
 pub(super) const ON_THEIR_WAY: usize = 4;

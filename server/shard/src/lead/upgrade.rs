@@ -15,7 +15,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::wishes::Wishes;
 use super::{CONFIRM, Lead};
-use crate::{Shard, ShardState};
+use crate::Shard;
+use crate::apply::state::ShardState;
+use crate::guard::may_write::has_room_for_decisions;
 
 /// Pause between two looks for a higher format, at the start of a term. A new installation finalizes then.
 const PAUSE_FIRST: Duration = Duration::from_millis(25);
@@ -64,7 +66,7 @@ impl Upgrade {
         while self.state.region(Region::format) < identity.reads() {
             let format = self.due().min(identity.reads());
             if format > self.state.region(Region::format)
-                && self.log.lack().is_none()
+                && has_room_for_decisions(&self.log)
                 && self.raft.propose_in(term, Command::Finalize { format }.encode()).await.is_ok()
             {
                 tracing::info!(region = %identity.region(), shard = %self.raft.shard(), %format, "finalized the log");

@@ -9,9 +9,10 @@ use anabranch_core::order::Finality;
 use anabranch_core::region::Region;
 use tokio::time::Instant;
 
+use super::wishes::Ballot;
 use super::{Lead, Reign};
-use crate::Ballot;
 use crate::apply::order::{Pass, Reach};
+use crate::guard::may_write::has_room_for_decisions;
 
 /// Time that a proposal may stay undecided before this region opens a ballot to finish it. The region that
 /// proposed it may be lost. Each further ballot waits twice as long, because votes may take long to arrive.
@@ -97,7 +98,7 @@ impl Reign {
     /// Writes the vote that is due, or opens a ballot that an operator or a lost region needs. Returns false
     /// if there is nothing to write.
     pub(super) fn vote(&mut self, lead: &mut Lead, time_ms: u64) -> bool {
-        if self.sequencer.awaits_votes() || lead.log.lack().is_some() {
+        if self.sequencer.awaits_votes() || !has_room_for_decisions(&lead.log) {
             return false;
         }
         let unix_ms = lead.watch.stamping_ms(time_ms, self.sequencer.last_stamp());

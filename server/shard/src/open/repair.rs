@@ -14,12 +14,12 @@ use anabranch_raft::SupplyError;
 use tokio::time::sleep;
 
 use super::resume::{Resumed, await_state};
-use super::{ShardConfig, ShardParts};
 use crate::apply::machine::Checkpointer;
 use crate::apply::snapshot::refetch;
 use crate::upkeep::repair::{
     RepairError, forget_compaction, is_marked, mark, marker, met_by_reader, repair_segment, supply,
 };
+use crate::{ShardConfig, ShardParts};
 
 /// Number of times that the other nodes are asked, and the pause in between. They may be starting too.
 const ROUNDS: usize = 10;

@@ -11,11 +11,11 @@ use anabranch_log::{Log, ReadError};
 use anabranch_raft::Resume;
 use tokio::time::{Instant, sleep};
 
-use super::{ShardConfig, ShardParts};
-use crate::apply::base::HEADS;
+use crate::apply::base::{Base, HEADS};
 use crate::apply::invariants::store_covers;
 use crate::apply::machine::{Loaded, load, renew_states};
-use crate::{Base, ShardState};
+use crate::apply::state::ShardState;
+use crate::{ShardConfig, ShardParts};
 
 /// Longest time that a start waits for the archive, and the pause between its attempts.
 const ARCHIVE_WITHIN: Duration = Duration::from_secs(60);

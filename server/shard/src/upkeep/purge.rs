@@ -30,9 +30,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::rest::Rest;
-use crate::ShardState;
 use crate::apply::invariants::{Violation, store_covers};
 use crate::apply::machine::{Checkpointer, Pinned};
+use crate::apply::state::ShardState;
 use crate::guard::trusted_clock::TrustedClock;
 use archive::Archive;
 use copy::{Copying, Thinning, Written};

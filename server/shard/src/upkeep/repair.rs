@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::scrub::Scrub;
-use crate::apply::machine::Checkpointer;
-use crate::{ShardConfig, ShardParts, upkeep};
+use crate::apply::machine::{Checkpointer, compaction};
+use crate::{ShardConfig, ShardParts};
 
 /// Pause between two turns of the scrub, and between two looks for damage that a reader has found.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -29,17 +29,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Most restarts for one damaged snapshot. If no other node has a whole one, serving the rest is better.
 const RESTARTS_MAX: u8 = 3;
-
-/// Findings about the files of one shard.
-#[derive(Debug, Clone)]
-pub struct Integrity {
-    /// End of the last whole pass of the scrub, or else the start of the node.
-    pub scrubbed: Instant,
-    /// Start of this node's last whole pass over the archive, in Unix milliseconds. Without one, the time at which it was due.
-    pub archive_scrubbed_ms: Option<u64>,
-    /// Damage that is not repaired: the file, and the reason why it is still damaged.
-    pub damage: Option<String>,
-}
 
 /// Reason why a segment is still damaged.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +59,7 @@ pub(crate) async fn supply(
 
 /// Makes compaction look at all segments again. Another node's records may have payloads that this one has removed.
 pub(crate) fn forget_compaction(config: &ShardConfig, parts: &ShardParts) -> io::Result<()> {
-    parts.checkpoints.forget(&upkeep::name_of(config.shard)).map_err(io::Error::other)
+    parts.checkpoints.forget(&compaction::name_of(config.shard)).map_err(io::Error::other)
 }
 
 /// Repairs the segment that begins with `first`, while other tasks use the log.

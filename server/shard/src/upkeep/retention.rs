@@ -16,7 +16,8 @@ use anabranch_views::retention::{GroupTidier, Sweeper};
 use tokio::time::{Instant, sleep};
 
 use super::{rest, step};
-use crate::{AppendError, Shard};
+use crate::Shard;
+use crate::lead::append::AppendError;
 
 /// Pause between two sweeps.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);

@@ -13,11 +13,12 @@ use anabranch_raft::Resume;
 use anabranch_views::states::Received;
 use bytes::Bytes;
 
-use super::{Checkpointer, missing, name_of, terms};
+use super::{Checkpointer, compaction, missing, name_of, terms};
+use crate::ShardParts;
+use crate::apply::base::{Arrived, Base};
 use crate::apply::invariants::{Violation, ensure, order_fits, store_equals};
 use crate::apply::missing_payloads::Missing;
 use crate::apply::snapshot::ViewsFile;
-use crate::{Arrived, Base, ShardParts, upkeep};
 
 /// A base of this node whose heads are pinned.
 #[derive(Debug, Clone, Copy)]
@@ -154,7 +155,7 @@ fn states_name(shard: ShardId) -> String {
 pub(crate) fn forget_derived(shard: ShardId, checkpoints: &dyn Checkpoints) -> io::Result<()> {
     let names = [
         name_of(shard),
-        upkeep::name_of(shard),
+        compaction::name_of(shard),
         states_name(shard),
         missing::name_of(shard),
         terms::name_of(shard),

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use crate::ShardState;
+use crate::apply::state::ShardState;
 
 /// Pause between two looks for files that a reader has found damaged.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use super::chunk::{Chunk, in_pieces};
 use crate::apply::machine::Checkpointer;
+use crate::apply::machine::compaction::saved_compactor;
 use crate::apply::missing_payloads::Missing;
-use crate::upkeep::saved_compactor;
 
 pub(crate) struct Archived {
     /// Description of the parts.

@@ -48,7 +48,7 @@ const CONTENT_BYTES_MAX: u64 = 256 << 20;
 pub enum Chunk {
     /// The first chunk.
     Begin {
-        /// Size of the encoded [`Base`](crate::Base).
+        /// Size of the encoded [`Base`](crate::apply::base::Base).
         state_bytes: u64,
     },
     /// Next bytes of the base.

@@ -14,8 +14,9 @@ use bytes::Bytes;
 
 use super::archived::Archived;
 use super::{Chunk, SnapshotError, ViewsFile, require};
+use crate::ShardConfig;
+use crate::apply::base::{Arrival, Arrived, Base};
 use crate::apply::invariants::store_equals;
-use crate::{Arrival, Arrived, Base, ShardConfig};
 
 /// A stream that is coming in. Dropping it removes its files.
 pub(super) struct Intake {

@@ -8,10 +8,10 @@ use bytes::Bytes;
 
 use super::SnapshotError;
 use super::intake::{Intake, Kept, Sender};
+use crate::apply::base::{Arrived, Base};
 use crate::apply::machine::Checkpointer;
+use crate::apply::machine::compaction::take_over_compaction;
 use crate::apply::missing_payloads::Missing;
-use crate::upkeep::take_over_compaction;
-use crate::{Arrived, Base};
 
 /// Receiver of one snapshot. The shard goes on unchanged meanwhile. Dropping it removes its files.
 pub(crate) struct Sink {

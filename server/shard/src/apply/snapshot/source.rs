@@ -14,8 +14,10 @@ use bytes::Bytes;
 use super::archived::Archived;
 use super::chunk::{CHUNK_BYTES, in_pieces};
 use super::{Chunk, SnapshotError};
+use crate::Shard;
+use crate::apply::base::Base;
 use crate::apply::machine::Checkpointer;
-use crate::{Base, Shard, ShardState};
+use crate::apply::state::ShardState;
 
 /// Usual size of an encoded head, without its name.
 const HEAD_BYTES: usize = 32;

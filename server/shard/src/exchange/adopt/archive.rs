@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use super::Taker;
-use crate::Base;
+use crate::apply::base::Base;
 use crate::apply::missing_payloads::Missing;
 use crate::apply::snapshot::Archived;
 use crate::exchange::fellows::{Fellows, IfEmpty};

@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::parts::Parts;
 use super::wire::{Asker, Offer, Page, Question};
-use crate::ShardState;
 use crate::apply::machine::Checkpointer;
+use crate::apply::state::ShardState;
 use crate::exchange::inlet::Inlet;
 
 /// Longest wait for one page.

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::Taker;
 use super::wire::{Asker, Offer, Question};
-use crate::caution;
+use crate::exchange::payloads::caution;
 
 /// Time without progress after which the neighbours are asked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::{Inlet, told};
-use crate::ShardState;
+use crate::apply::state::ShardState;
 use crate::exchange::keys;
 use crate::exchange::payloads::Supply;
 use crate::exchange::witnesses::are_confirmed;
@@ -60,50 +60,6 @@ impl InletSink {
         }
     }
 
-    /// Notes what another region holds of this region's own events.
-    fn hear_about_us(&self, via: &RegionName, state: &Region, digest: &Digest) {
-        let mut about_us = self.inlet.about_us.lock();
-        let region = &digest.origin.region;
-        if let Some(own) = state.origin() {
-            about_us.follow(own);
-            let holds_ours = |word: &Digest| word.origin == *own || word.frontier.seq(own) > Seq(0);
-            about_us.is_accepted |= state.peers().chain([digest]).any(holds_ours);
-            // A region that does not sign keeps no signatures, so it has no proof to show.
-            let is_unsigned =
-                region == via && digest.proof.is_none() && state.key_of(&digest.origin).is_none();
-            if state.signs() && is_unsigned && about_us.unsigned.insert(via.clone()) {
-                tracing::warn!(%via, "another region does not sign, so its claims are believed without proof (docs/secure/signatures.md)");
-            }
-            if !state.signs() || is_unsigned {
-                // A neighbour could invent any number of names.
-                let holder = if state.membership().status(region).is_some() && digest.origin != *own
-                {
-                    region
-                } else {
-                    via
-                };
-                about_us.note_held(holder, digest.frontier.seq(own));
-            }
-            let members = state.membership();
-            let is_rival = |life: &Origin| {
-                life.region == own.region
-                    && life != own
-                    && members.is_present(own)
-                    && !members.is_former(life)
-            };
-            // A life that has written nothing is in no frontier. But the region that passes its digest on has
-            // it in its log, and takes nothing from any other life of our region.
-            let mut lives = digest.frontier.iter().chain([(&digest.origin, digest.seq())]);
-            if let Some((life, seq)) = lives.find(|(life, _)| is_rival(life)) {
-                let knows = if *region == own.region { via } else { region };
-                about_us.other_life = Some((knows.clone(), life.clone(), seq));
-            }
-        }
-        if region == via && !about_us.spoken.contains(via) {
-            about_us.spoken.insert(via.clone());
-        }
-    }
-
     /// Notes a region that now has another incarnation than the one that this region knows.
     fn hear_whose_life(&self, via: &RegionName, known: &Region, origin: &Origin) {
         let is_member = known.regions().contains(via);
@@ -111,7 +67,7 @@ impl InletSink {
         if origin.region != *via || is_own {
             return;
         }
-        let reborn = &mut self.inlet.about_us.lock().reborn;
+        let reborn = &mut self.inlet.reborn.lock();
         // A guest reads old changes, and may not know the newest life of its neighbour yet.
         if !is_member || !known.is_member() || known.admits(origin) {
             reborn.remove(via);
@@ -270,7 +226,7 @@ impl Sink for InletSink {
             });
             // A rebuilt region must hear of its past before it writes, so that cannot wait for a key.
             if awaits_key && !is_guest(region, via) {
-                self.hear_about_us(via, region, &digest);
+                self.inlet.evidence.hear_digest(via, region, &digest);
             }
             // A new guest hears other regions before it has an importer.
             let checked = checked.unwrap_or(Ok(Some(digest)));
@@ -279,7 +235,7 @@ impl Sink for InletSink {
                 return false;
             };
             if !is_guest(region, via) {
-                self.hear_about_us(via, region, &digest);
+                self.inlet.evidence.hear_digest(via, region, &digest);
             }
             if region.origin() == Some(&digest.origin) {
                 return false;
@@ -310,7 +266,7 @@ impl Sink for InletSink {
                 .map(|importer| importer.offer_head(region, via, head))
         });
         match proves_loss {
-            Some(Ok(true)) => self.inlet.note_held(&head.origin, via, head.last),
+            Some(Ok(true)) => self.inlet.evidence.note_held(&head.origin, via, head.last),
             Some(Err(forged)) => self.note_forgery(via, &forged),
             Some(Ok(false)) | None => {}
         }
@@ -320,14 +276,12 @@ impl Sink for InletSink {
         if self.state.region(|region| is_guest(region, via)) {
             return;
         }
-        let monotonic = self.clock.monotonic();
-        self.inlet.about_us.lock().times.hear(via, answer, monotonic);
-        self.inlet.offered.notify_one();
+        self.inlet.evidence.hear_clock(via, answer, self.clock.monotonic());
     }
 
     fn hear_counted_time(&self, via: &RegionName, told: &bytes::Bytes, round_trip: Duration) {
         if !self.state.region(|region| is_guest(region, via)) {
-            self.inlet.time.hear_region(via, told, round_trip);
+            self.inlet.evidence.time.hear_region(via, told, round_trip);
         }
     }
 }

@@ -22,7 +22,7 @@ fn empty_state() -> Arc<ShardState> {
 #[test]
 fn asking_who_holds_an_event_never_keeps_the_importer_from_an_offer() {
     let state = empty_state();
-    let inlet = Arc::new(Inlet::new());
+    let inlet = Arc::new(Inlet::new(Arc::default(), Arc::default(), 0));
     inlet.set(Some(Importer::new(Duration::from_millis(500))));
     let region = RegionName::new("eu").unwrap();
     let origin = Origin { region, incarnation: Incarnation(1), shard: ShardId(0) };

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use tonic::Status;
 
 use super::wire::{Found, Given, Question, Roster, Span, is_guest};
-use crate::{Shard, ShardState};
+use crate::Shard;
+use crate::apply::state::ShardState;
 
 /// Bytes after which an answer takes no further span.
 const ANSWER_BYTES: usize = 1024 * 1024;

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use super::Waits;
 use super::give::give;
 use super::wire::{Given, Question, Roster, SPANS_MAX, Span};
-use crate::ShardState;
+use crate::apply::state::ShardState;
 use crate::exchange::keys;
 use crate::exchange::recall::ask_last_received;
 

@@ -38,7 +38,7 @@ fn name(region: &str) -> RegionName {
 
 struct Case {
     clock: Arc<TestClock>,
-    inlet: Arc<Inlet>,
+    evidence: Arc<Evidence>,
     watch: Watch,
 }
 
@@ -46,11 +46,11 @@ impl Case {
     /// Starts a process of `asia` with its clock off by `off_ms`. `europe` and `us` are members too.
     fn started(off_ms: i64) -> Self {
         let clock = Arc::new(TestClock { now: Mutex::default(), off_ms: Mutex::new(off_ms) });
-        let inlet = Arc::new(Inlet::new());
+        let evidence = Arc::new(Evidence::default());
         let members = ["asia", "europe", "us"].map(name);
         let shown: Arc<dyn Clock> = clock.clone();
-        let watch = Watch::new(shown, Arc::clone(&inlet), name("asia"), &members, DRIFT_MAX);
-        let mut case = Self { clock, inlet, watch };
+        let watch = Watch::new(shown, Arc::clone(&evidence), name("asia"), &members, DRIFT_MAX);
+        let mut case = Self { clock, evidence, watch };
         case.watch.begin(false);
         case
     }
@@ -59,7 +59,7 @@ impl Case {
     fn hears(&self, region: &str) {
         let unix_ms = self.clock.right_ms();
         let answer = ClockAnswer { unix_ms, round_trip: Duration::ZERO, proven: true };
-        self.inlet.hear_for_test(&name(region), answer, self.clock.monotonic());
+        self.evidence.hear_for_test(&name(region), answer, self.clock.monotonic());
     }
 
     fn pass(&self, time: Duration) {
@@ -68,7 +68,7 @@ impl Case {
 
     /// Returns how far the node trusts its clock now.
     fn trust(&self) -> ClockTrust {
-        self.inlet.clock_trust(Reading::of(&*self.clock))
+        self.evidence.clock_trust(Reading::of(&*self.clock))
     }
 
     fn fitness(&mut self) -> Fitness {
@@ -186,11 +186,11 @@ fn a_wrong_clock_is_doubted_and_reported_and_trusted_again_when_set_right() {
         panic!("two regions disagree");
     };
     assert_eq!(by.len(), 2);
-    let trouble = case.inlet.trouble().expect("it is shown");
+    let trouble = case.evidence.trouble().expect("it is shown");
     assert!(trouble.contains("3600s ahead of europe's"), "{trouble}");
     *case.clock.off_ms.lock() = 0;
     assert_eq!(case.fitness(), Fitness::Fit);
-    assert_eq!(case.inlet.trouble(), None);
+    assert_eq!(case.evidence.trouble(), None);
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn a_jump_while_another_node_leads_is_noticed() {
 #[test]
 fn nothing_is_removed_by_a_clock_that_is_unchecked_or_has_jumped() {
     let mut case = Case::started(0);
-    let clock = TrustedClock { clock: case.clock.clone(), inlet: Arc::clone(&case.inlet) };
+    let clock = TrustedClock { clock: case.clock.clone(), evidence: Arc::clone(&case.evidence) };
     assert_eq!((case.fitness(), clock.unix_ms()), (Fitness::Waits, None));
     case.pass(LISTEN);
     assert_eq!([case.fitness(), case.fitness()], [Fitness::Fit, Fitness::Fit]);
@@ -235,7 +235,7 @@ fn a_log_ahead_of_the_time_continues_after_its_last_stamp_and_reports_it() {
     case.hears("us");
     let ahead = Stamp::from_unix_ms(BEGAN_MS + HOUR as u64);
     assert_eq!(case.fitness_with(ahead), Fitness::Fit);
-    assert!(case.inlet.trouble().is_some_and(|text| text.contains("timestamps in the future")));
+    assert!(case.evidence.trouble().is_some_and(|text| text.contains("timestamps in the future")));
     assert_eq!(case.watch.stamping_ms(BEGAN_MS, ahead), ahead.unix_ms());
     let near = Stamp::from_unix_ms(BEGAN_MS + 500);
     assert_eq!(case.watch.stamping_ms(BEGAN_MS, near), BEGAN_MS, "the stamps allow for so little");

@@ -15,7 +15,8 @@ use anabranch_log::store::{PlacedEvent, StoreError};
 use bytes::Bytes;
 
 use super::groups::Version;
-use crate::{Shard, ShardState};
+use crate::Shard;
+use crate::apply::state::ShardState;
 
 const PAGE_EVENTS: usize = 256;
 const PAGE_BYTES: usize = 1024 * 1024;

@@ -13,7 +13,7 @@ use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-use crate::ShardState;
+use crate::apply::state::ShardState;
 
 /// Keys of the metadata of an original, and of a copy.
 const PLACE: &str = "place";

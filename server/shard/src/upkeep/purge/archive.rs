@@ -25,8 +25,8 @@ use super::survey::unsampled;
 use super::{CATCH_UP_WITHIN, Purging, Skipped};
 use crate::ArchiveTimes;
 use crate::apply::machine::Checkpointer;
+use crate::apply::remedies::Remedy;
 use crate::exchange::fellows::{Fellows, IfEmpty};
-use crate::upkeep::lost_parts::Remedy;
 
 /// Most waiting that counts as rest. So steps follow each other without a pause only for a short time.
 const WAITED_MAX: Duration = Duration::from_secs(1);

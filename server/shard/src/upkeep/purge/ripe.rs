@@ -8,7 +8,7 @@ use anabranch_core::purge::Garbage;
 use anabranch_core::region::Region;
 use tokio::time::Instant;
 
-use crate::ShardState;
+use crate::apply::state::ShardState;
 
 /// Longest wait of one copy of the garbage. It keeps old heads in memory and on the disk.
 const WAIT_MAX: Duration = Duration::from_secs(3600);

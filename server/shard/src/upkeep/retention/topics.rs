@@ -13,8 +13,9 @@ use anabranch_views::retention::Cleaner;
 use tokio::time::{Instant, sleep};
 
 use super::{APPEND_WITHIN, SWEEP_EVERY};
+use crate::Shard;
+use crate::lead::append::AppendError;
 use crate::upkeep::{rest, step};
-use crate::{AppendError, Shard};
 
 /// Returns the log topics that this region cleans.
 fn to_clean(region: &Region) -> Vec<Shape> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anabranch_log::store::Found;
 
 use super::Archive;
-use crate::upkeep::lost_parts::Remedy;
+use crate::apply::remedies::Remedy;
 use crate::upkeep::purge::{Purging, Skipped};
 
 impl Purging {
