@@ -8,7 +8,7 @@ pub mod telemetry;
 
 pub use anabranch_api as api;
 pub use anabranch_base::{admission, env, hex, keys, text, traces, utc};
-pub use anabranch_engine::{gateway, regions};
+pub use anabranch_gateway as gateway;
 pub use anabranch_kafka as kafka;
 pub use anabranch_kurrentdb as kurrentdb;
 pub use anabranch_raft as raft;

@@ -39,13 +39,6 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-pub use after_restore::{AfterRestore, TimerChoice};
-pub use certificates::Certificates;
-pub use error::StartError;
-pub use recover::{LogEnd, RecoverError, Survivor};
-pub use restore::{Copied, Filled, Restore, RestoreError, Scope};
-pub use salvage::Salvager;
-
 use crate::api::{self, Api};
 use crate::config::ValidConfig;
 use crate::console;
@@ -53,18 +46,24 @@ use crate::env::{
     CHECKPOINTS, Clock, Ed25519, Listener, Net, OsSeeds, RealStorage, Routed, Seeds, Storage,
     SystemClock, TokioNet, blocking,
 };
-use crate::gateway::{self, Gateway, WeakGateway};
+use crate::gateway::{self, Gateway, WeakGateway, regions};
 use crate::identity::{DataFolder, FolderError};
 use crate::kafka::{self, Coordinator};
 use crate::keys::Keys;
 use crate::keys::at_rest::AtRest;
 use crate::kurrentdb::{KurrentDb, Port};
 use crate::raft::{self, Identity, RaftService};
-use crate::regions;
 use crate::shard::{ArchiveTimes, NodeTime, Shard, ShardConfig, ShardParts, Siblings};
 use crate::telemetry::{ReadingParts, Readings};
 use crate::traces::Traces;
 use crate::views::states::SharedStates;
+
+pub use after_restore::{AfterRestore, TimerChoice};
+pub use certificates::Certificates;
+pub use error::StartError;
+pub use recover::{LogEnd, RecoverError, Survivor};
+pub use restore::{Copied, Filled, Restore, RestoreError, Scope};
+pub use salvage::Salvager;
 
 /// Time that an earlier socket gets to release the gossip address, and the pause between two tries.
 const LET_GO: Duration = Duration::from_secs(2);

@@ -12,7 +12,7 @@ use anabranch_proto::v1::cluster_client::ClusterClient;
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::{AppendRequest, NewEvent, UpgradeRequest};
 use anabranch_server::env::{Net, dial};
-use anabranch_server::regions::Goal;
+use anabranch_server::gateway::regions::Goal;
 use anabranch_sim::cluster::{API_PORT, Cluster, NodeAt, Shape, region_name};
 use anabranch_sim::feature::Features;
 use anabranch_sim::journal::Journal;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anabranch_core::atlas::access::{self, Change, Rule, Setting, check_name};
 use anabranch_core::shard::Destination;
-use anabranch_engine::gateway::forward::passed_on;
-use anabranch_engine::gateway::route::Ask;
-use anabranch_engine::gateway::{Append, Failed, wire};
+use anabranch_gateway::forward::passed_on;
+use anabranch_gateway::route::Ask;
+use anabranch_gateway::{Append, Failed, wire};
 use anabranch_proto::convert::{refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::access_server::Access;

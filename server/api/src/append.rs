@@ -6,10 +6,10 @@ use std::time::Duration;
 use anabranch_base::traces::TraceParent;
 use anabranch_core::Dot;
 use anabranch_core::query::Condition;
-use anabranch_engine::gateway::forward::{
+use anabranch_gateway::forward::{
     checked_by_version, forwarded_for, hops, is_continuation, was_forwarded,
 };
-use anabranch_engine::gateway::{Call, Failed, wire};
+use anabranch_gateway::{Call, Failed, wire};
 use anabranch_proto::convert::{LEADER, TRACEPARENT};
 use anabranch_proto::v1;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};

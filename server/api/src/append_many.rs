@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anabranch_base::admission::Method;
-use anabranch_engine::gateway::{Call, Counted, Pass, wire};
+use anabranch_gateway::{Call, Counted, Pass, wire};
 use anabranch_proto::convert::{refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::append_many_response::Outcome;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anabranch_core::region::Region;
 use anabranch_core::{Refusal, groups};
-use anabranch_engine::gateway::route::decoded;
+use anabranch_gateway::route::decoded;
 use anabranch_proto::convert::refusal_status;
 use anabranch_proto::{Message, v1};
 use anabranch_shard::Shard;

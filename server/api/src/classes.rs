@@ -8,11 +8,11 @@ use anabranch_core::class::{Change, Declared, Home, Homes};
 use anabranch_core::event::category;
 use anabranch_core::sequencer::ClassRefused;
 use anabranch_core::{Context, Digest, Refusal, RegionName};
-use anabranch_engine::gateway::forward::{
+use anabranch_gateway::forward::{
     forwarded_for, passed_on, set_on_behalf, set_shard, was_forwarded,
 };
-use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
-use anabranch_engine::gateway::seen_in;
+use anabranch_gateway::route::{Ask, decoded, other_leader};
+use anabranch_gateway::seen_in;
 use anabranch_proto::convert::{Problem, invalid, refusal_status};
 use anabranch_proto::v1::classes_server::Classes as Service;
 use anabranch_proto::v1::hand_over_request::What;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anabranch_core::ReadOrder;
-use anabranch_engine::gateway::{Shards, outcomes};
+use anabranch_gateway::Shards;
+use anabranch_gateway::reads::outcomes;
 use anabranch_proto::v1;
 use anabranch_views::conflicts::Concurrency;
 use anabranch_views::read::Delivered;

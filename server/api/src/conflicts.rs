@@ -13,9 +13,9 @@ use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFA
 use anabranch_core::{
     Context, Cursor, Dot, ReadOrder, Region, RegionName, SessionToken, ShardId, class,
 };
-use anabranch_engine::gateway::cursors::stamped;
-use anabranch_engine::gateway::read::covering;
-use anabranch_engine::gateway::{Pass, Shards, seen_in};
+use anabranch_gateway::reads::cursors::stamped;
+use anabranch_gateway::reads::reading::covering;
+use anabranch_gateway::{Pass, Shards, seen_in};
 use anabranch_proto::convert::{self, Problem, invalid, read_order, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::conflicts_server::Conflicts as Service;

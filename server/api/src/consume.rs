@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use anabranch_core::groups::{HELD_MAX, POSTPONED_MAX, Receipt, Request, Settings};
 use anabranch_core::{Dot, Refusal, Region, RegionName, SessionToken};
-use anabranch_engine::gateway::forward::passed_on;
-use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
-use anabranch_engine::gateway::validate::at_most;
-use anabranch_engine::gateway::wire::read_receipts;
-use anabranch_engine::gateway::{Call, ClaimError, Failed, Pass};
+use anabranch_gateway::appends::validate::at_most;
+use anabranch_gateway::forward::passed_on;
+use anabranch_gateway::route::{Ask, decoded, other_leader};
+use anabranch_gateway::wire::read_receipts;
+use anabranch_gateway::{Call, ClaimError, Failed, Pass};
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1::fetch_request::Postponed;
 use anabranch_proto::{Message, v1};

@@ -1,7 +1,7 @@
 //! Answers for other regions. A caller can ask any node for any region, by naming the region in the metadata
 //! of the call. Browsers need this: they reach one node only.
 //!
-//! Only calls that read and have one answer are [routed](anabranch_engine::gateway::route). So a client can never
+//! Only calls that read and have one answer are [routed](anabranch_gateway::route). So a client can never
 //! change anything in a region that it does not reach itself.
 
 mod via;
@@ -15,9 +15,9 @@ use std::time::Duration;
 use anabranch_base::admission::Caller;
 use anabranch_core::codec::Reader;
 use anabranch_core::{Origin, RegionName};
-use anabranch_engine::gateway::forward::{hops, was_forwarded};
-use anabranch_engine::gateway::route::{Ask, COORDINATE, Outgoing, Raw, Routed, VIA, Way};
-use anabranch_engine::gateway::{Gateway, Pass};
+use anabranch_gateway::forward::{hops, was_forwarded};
+use anabranch_gateway::route::{Ask, COORDINATE, Outgoing, Raw, Routed, VIA, Way};
+use anabranch_gateway::{Gateway, Pass};
 use anabranch_proto::convert::{REGION, invalid};
 use anabranch_proto::internal::Call;
 use anabranch_proto::v1::access_server::AccessServer;

@@ -2,7 +2,7 @@
 
 use anabranch_core::refusal::WriteLost;
 use anabranch_core::{Context, Cursor, Dot, SessionToken};
-use anabranch_engine::gateway::cursors::replaced_in;
+use anabranch_gateway::reads::cursors::replaced_in;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use tonic::Status;

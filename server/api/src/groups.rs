@@ -18,8 +18,8 @@ use anabranch_core::groups::{
 use anabranch_core::names::Categories;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Cursor, Dot, Event, Refusal, RegionName, SessionToken};
-use anabranch_engine::gateway::validate::{at_most, check_group};
-use anabranch_engine::gateway::{Append, AppendError, Attempt, Call, Failed, Pass, wire};
+use anabranch_gateway::appends::validate::{at_most, check_group};
+use anabranch_gateway::{Append, AppendError, Attempt, Call, Failed, Pass, wire};
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_group_request::{Change as Asked, Parked};

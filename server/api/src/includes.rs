@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, SessionToken};
-use anabranch_engine::gateway::Pass;
-use anabranch_engine::gateway::cursors::replaced_in;
+use anabranch_gateway::Pass;
+use anabranch_gateway::reads::cursors::replaced_in;
 use anabranch_proto::convert::{invalid, read_order, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_request::From;

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_engine::gateway::Pass;
+use anabranch_gateway::Pass;
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::keda::external_scaler_server::ExternalScaler;
 use anabranch_proto::keda::{

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anabranch_base::admission::Method;
 use anabranch_base::env::{Connection, GREETING_WITHIN};
-use anabranch_engine::gateway::{Call, Counted, Credentials, Pass, wire};
+use anabranch_gateway::{Call, Counted, Credentials, Pass, wire};
 use anabranch_proto::lane::{
     self, ANSWER, CANCEL, Call as _, FAILED, Head, NOT_TAKEN, PING, USED_FOR, Wire,
 };

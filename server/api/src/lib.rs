@@ -1,6 +1,6 @@
 //! The public interface: the gRPC services of `anabranch.v1`.
 //!
-//! Every node serves everything. The services read messages, ask the [gateway](anabranch_engine::gateway) or this
+//! Every node serves everything. The services read messages, ask the [gateway](anabranch_gateway) or this
 //! node's own applied state ([`anabranch_views`]), and write answers. A caller need not know which node leads,
 //! or which region is a stream's home.
 //!
@@ -76,7 +76,7 @@ use std::sync::Arc;
 
 use anabranch_base::admission::{Account, Admission};
 use anabranch_core::atlas::access::Rule;
-use anabranch_engine::gateway::{Gateway, Over, Pass};
+use anabranch_gateway::{Gateway, Over, Pass};
 use anabranch_proto::convert::refusal_status;
 use tonic::{Extensions, Request, Status};
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Refusal};
-use anabranch_engine::gateway::Gateway;
-use anabranch_engine::gateway::forward::{forwarded_for, passed_on, set_shard};
-use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
+use anabranch_gateway::Gateway;
+use anabranch_gateway::forward::{forwarded_for, passed_on, set_shard};
+use anabranch_gateway::route::{Ask, decoded, other_leader};
 use anabranch_proto::convert::{LINEARIZABLE, REGION, invalid, refusal_status};
 use anabranch_proto::{Message, v1};
 use anabranch_shard::Shard;

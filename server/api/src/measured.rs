@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use anabranch_base::admission::{Admission, Method, Outcome};
-use anabranch_engine::gateway::Counted;
-use anabranch_engine::gateway::forward::FORWARDED;
+use anabranch_gateway::Counted;
+use anabranch_gateway::forward::FORWARDED;
 use futures_util::FutureExt;
 use http::{Request, Response};
 use tonic::Status;

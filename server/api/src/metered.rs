@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 use anabranch_base::admission::{Admission, Caller, Held};
 use anabranch_base::env::Remote;
-use anabranch_engine::gateway::Pass;
+use anabranch_gateway::Pass;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::{Request, Response};
@@ -21,6 +21,7 @@ use tonic::body::Body;
 use tower::Service;
 
 use super::encoded::HEAD_BYTES;
+
 pub use leaving::leaving;
 pub(super) use leaving::one_by_one;
 

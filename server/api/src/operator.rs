@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use anabranch_base::admission::Caller;
 use anabranch_base::env::Remote;
-use anabranch_engine::gateway::route::decoded;
-use anabranch_engine::gateway::{Pass, WeakGateway};
+use anabranch_gateway::route::decoded;
+use anabranch_gateway::{Pass, WeakGateway};
 use anabranch_proto::convert::REGION;
 use anabranch_proto::internal::backup_server::BackupServer;
 use anabranch_proto::v1::cluster_server::{Cluster, ClusterServer};

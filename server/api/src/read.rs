@@ -12,10 +12,10 @@ use anabranch_core::limits::{
 };
 use anabranch_core::query::{Item, Query, Within};
 use anabranch_core::{Context, Cursor, ReadOrder, SessionToken, retention};
-use anabranch_engine::gateway::cursors::stamped;
-use anabranch_engine::gateway::read::{NotRead, Plain, Reading, covering, reveal};
-use anabranch_engine::gateway::validate::{check_name, check_query};
-use anabranch_engine::gateway::{Failed, Pass, Shards, wire};
+use anabranch_gateway::appends::validate::{check_name, check_query};
+use anabranch_gateway::reads::cursors::stamped;
+use anabranch_gateway::reads::reading::{NotRead, Plain, Reading, covering, reveal};
+use anabranch_gateway::{Failed, Pass, Shards, wire};
 use anabranch_log::store::PlacedEvent;
 use anabranch_proto::convert::{
     Place, Problem, TRACEPARENT, invalid, read_order, recorded_event, refusal_status,

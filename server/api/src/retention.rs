@@ -8,7 +8,7 @@ use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::retention::{Record, RetentionPolicy, Scope};
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Stamp};
-use anabranch_engine::gateway::{Append, Call, Failed};
+use anabranch_gateway::{Append, Call, Failed};
 use anabranch_proto::convert::{invalid_as, refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::retention_server::Retention;

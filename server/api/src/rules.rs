@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anabranch_engine::gateway::in_some_shards;
+use anabranch_gateway::in_some_shards;
 use anabranch_proto::v1;
 use anabranch_shard::Shard;
 use bytes::Bytes;

@@ -9,7 +9,7 @@ use anabranch_core::event::category;
 use anabranch_core::kafka::kind::is_topic_stream;
 use anabranch_core::system::SystemStream;
 use anabranch_core::{Command, Region, RegionName};
-use anabranch_engine::gateway::read::reveal;
+use anabranch_gateway::reads::reading::reveal;
 use anabranch_log::store::{BundleRef, BundleSlice, Losses, PlacedEvent, Salvage};
 use anabranch_proto::v1;
 use anabranch_views::read::{Delivered, unless_deleted};

@@ -10,7 +10,7 @@ use anabranch_core::context::Scope;
 use anabranch_core::event::category;
 use anabranch_core::groups::Settings;
 use anabranch_core::query::{Item, Query};
-use anabranch_engine::gateway::Pass;
+use anabranch_gateway::Pass;
 use anabranch_log::store::PlacedEvent;
 use anabranch_proto::convert::invalid;
 use anabranch_views::read::{Content, Filter, From, Spec, Target};

@@ -420,7 +420,7 @@ fn regions(
         status.groups = groups.take(GROUPS_MAX).map(|(name, _)| name.clone()).collect();
         let rules = region.residency().iter().filter(|(_, holders)| holders.contains(member));
         status.holds = rules.take(RULES_MAX).map(|(name, _)| name.to_owned()).collect();
-        let alone = anabranch_engine::regions::held_alone(region, member).into_iter();
+        let alone = anabranch_gateway::regions::held_alone(region, member).into_iter();
         status.holds_alone = alone.take(RULES_MAX).map(str::to_owned).collect();
         if let Some(last) = members.last_change_of(member) {
             (status.since, status.by) = (last.stamp.0, last.by.origin.region.to_string());

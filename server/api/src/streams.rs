@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::region::{Listed, ListedPage};
-use anabranch_engine::gateway::Pass;
+use anabranch_gateway::Pass;
 use anabranch_proto::v1;
 use tonic::Status;
 

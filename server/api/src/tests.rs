@@ -20,11 +20,10 @@ mod stubs;
 use std::io::Error;
 use std::time::Duration;
 
-use anabranch_core::ProducerId;
 use anabranch_core::event::ProducerTag;
-use anabranch_core::{Limits, RegionName};
-use anabranch_engine::gateway::validate::{self, Checked};
-use anabranch_engine::gateway::{Failed, wire};
+use anabranch_core::{Limits, ProducerId, RegionName};
+use anabranch_gateway::appends::validate::{self, Checked};
+use anabranch_gateway::{Failed, wire};
 use anabranch_gossip::LinkState;
 use anabranch_log::ReadError as LogReadError;
 use anabranch_log::store::StoreError;

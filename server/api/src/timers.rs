@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::{Region, ShardId, timer};
-use anabranch_engine::gateway::validate::at_most;
-use anabranch_engine::gateway::{Failed, Pass};
+use anabranch_gateway::appends::validate::at_most;
+use anabranch_gateway::{Failed, Pass};
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::timers_server::Timers;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anabranch_core::atlas::access::{Rule, Streams, Verb};
 use anabranch_core::{Dot, RegionName, SessionToken, prepared};
-use anabranch_engine::gateway::route::decoded;
-use anabranch_engine::gateway::{Decided, Decision, Failed, Pass, Prepare, wire};
+use anabranch_gateway::route::decoded;
+use anabranch_gateway::{Decided, Decision, Failed, Pass, Prepare, wire};
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1::transactions_server::Transactions;
 use anabranch_proto::{Message, internal, v1};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anabranch_base::env::blocking;
 use anabranch_core::event::category;
 use anabranch_core::query::{Item, tag_key};
-use anabranch_engine::gateway::read::withheld_type;
+use anabranch_gateway::reads::reading::withheld_type;
 use anabranch_proto::convert::refusal_status;
 use anabranch_proto::v1::RecordedEvent;
 use anabranch_shard::Shard;

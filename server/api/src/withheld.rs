@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 use anabranch_proto::convert::{refusal_status, refused};
 use anabranch_proto::v1::refusal::{NotMember, Reason};
 use futures_util::stream::BoxStream;

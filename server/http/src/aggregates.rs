@@ -2,7 +2,7 @@
 
 use anabranch_base::hex::to_hex;
 use anabranch_core::aggregate::SELECTED_MAX;
-use anabranch_engine::gateway::route::decoded;
+use anabranch_gateway::route::decoded;
 use anabranch_proto::{Message, v1};
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use anabranch_base::env::Remote;
-use anabranch_engine::gateway::Pass;
-use anabranch_engine::gateway::route::{Outgoing, Raw, decoded};
+use anabranch_gateway::Pass;
+use anabranch_gateway::route::{Outgoing, Raw, decoded};
 use anabranch_proto::Message;
 use anabranch_proto::convert::{LINEARIZABLE, TRACEPARENT};
 use axum::extract::FromRequestParts;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anabranch_base::hex::to_hex;
 use anabranch_core::{Cursor, Dot, Seq};
-use anabranch_engine::gateway::route::decoded;
+use anabranch_gateway::route::decoded;
 use anabranch_proto::v1::read_request::From;
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::{Message, v1};

@@ -27,7 +27,7 @@ pub use sites::is_own_name;
 use std::sync::Arc;
 
 use anabranch_api::Services;
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;

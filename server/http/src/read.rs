@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anabranch_base::hex::to_hex;
 use anabranch_core::{Cursor, ReadOrder};
-use anabranch_engine::gateway::route::decoded;
+use anabranch_gateway::route::decoded;
+use anabranch_proto::Message;
 use anabranch_proto::v1::query::Within;
 use anabranch_proto::v1::read_request::{All, End, From, Start, Target};
 use anabranch_proto::v1::read_response::Frame;
-use anabranch_proto::v1::{Direction, Order};
-use anabranch_proto::{Message, v1};
+use anabranch_proto::v1::{self, Direction, Order};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 

@@ -13,7 +13,7 @@ use anabranch_core::kafka::{Code, Shape, category_of, topic_of};
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::topic::Configs;
-use anabranch_engine::gateway::{Append, AppendError, Call};
+use anabranch_gateway::{Append, AppendError, Call};
 use anabranch_views::read::revisions;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anabranch_core::class::Home;
 use anabranch_core::kafka::Code;
 use anabranch_core::{Context, RegionName};
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 

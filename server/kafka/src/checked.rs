@@ -8,7 +8,8 @@ use anabranch_core::atlas::access::Verb;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::{Event, Limits, Refusal};
-use anabranch_engine::gateway::{AppendError, validate};
+use anabranch_gateway::AppendError;
+use anabranch_gateway::appends::validate;
 
 use super::batch::{Batch, at_most};
 use super::configs::check_records;

@@ -7,7 +7,7 @@ use anabranch_base::admission::{Caller, Outcome};
 use anabranch_base::env::{Connection, GREETING_WITHIN, Remote};
 use anabranch_core::Refusal;
 use anabranch_core::kafka::Code;
-use anabranch_engine::gateway::{Counted, Credentials, Gateway, Pass};
+use anabranch_gateway::{Counted, Credentials, Gateway, Pass};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
@@ -17,11 +17,11 @@ use tokio::time::timeout;
 use super::ahead::Ahead;
 use super::aliases::Aliases;
 use super::counted::{method_of, of_broken};
-use super::login::Sasl;
+use super::login::{self, Sasl};
 use super::sequences::Outcomes;
 use super::wire::{Broken, In, Out, Read};
 use super::{
-    Kafka, admin, brokers, configs, consoles, deletion, epochs, fetch, groups, list_offsets, login,
+    Kafka, admin, brokers, configs, consoles, deletion, epochs, fetch, groups, list_offsets,
     produce, progress, topics, transactions,
 };
 

@@ -2,7 +2,7 @@
 
 use anabranch_base::admission::{Method, Outcome};
 use anabranch_core::kafka::Code;
-use anabranch_engine::gateway::{Failed, outcome_of};
+use anabranch_gateway::{Failed, outcome_of};
 
 use super::wire::Broken;
 

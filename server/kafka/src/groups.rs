@@ -7,7 +7,7 @@ use std::time::Duration;
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::kafka::group::{Answer, By, Group, Instance, Join, Member, Request};
 use anabranch_core::kafka::{Code, category_of};
-use anabranch_engine::gateway::Pass;
+use anabranch_gateway::Pass;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

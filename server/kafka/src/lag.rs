@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anabranch_core::atlas::access::{Rule, Verb};
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::group::Group;
-use anabranch_engine::gateway::{KafkaGroups, Pass};
+use anabranch_gateway::{KafkaGroups, Pass};
 use anabranch_proto::v1::{KafkaGroup, ListKafkaGroupsRequest, kafka_group};
 use futures_util::future::BoxFuture;
 

@@ -53,7 +53,7 @@ pub use coordinator::Coordinator;
 use std::sync::Arc;
 
 use anabranch_base::env::Listener;
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 use anabranch_shard::ShardState;
 use anabranch_views::offsets::Offsets;
 use anabranch_views::states::SharedStates;

@@ -4,7 +4,7 @@
 
 use anabranch_core::Refusal;
 use anabranch_core::kafka::Code;
-use anabranch_engine::gateway::Credentials;
+use anabranch_gateway::Credentials;
 use anabranch_login::scram::{Exchange, Scram};
 
 use super::connection::Session;

@@ -12,7 +12,7 @@ use anabranch_core::id::ProducerId;
 use anabranch_core::kafka::Code;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, Refusal, Request};
-use anabranch_engine::gateway::{AppendError, Call, outcome_of};
+use anabranch_gateway::{AppendError, Call, outcome_of};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 

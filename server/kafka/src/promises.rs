@@ -13,7 +13,7 @@ use anabranch_core::kafka::promise::{Promise, end_after};
 use anabranch_core::kafka::transaction::Transaction;
 use anabranch_core::kafka::{Code, HOLE, PROMISED_PREFIX};
 use anabranch_core::sequencer::{Expectation, Expected};
-use anabranch_engine::gateway::Call;
+use anabranch_gateway::Call;
 use anabranch_views::read::revisions;
 use bytes::Bytes;
 use futures_util::future::join_all;

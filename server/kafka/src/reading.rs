@@ -11,7 +11,7 @@ use anabranch_core::Dot;
 use anabranch_core::bundle::Outline;
 use anabranch_core::kafka::kind::adds_partition;
 use anabranch_core::kafka::{Code, HOLE};
-use anabranch_engine::gateway::read::{Plain, payload};
+use anabranch_gateway::reads::reading::{Plain, payload};
 use anabranch_log::store::{BundleRef, BundleSlice};
 
 use super::Kafka;

@@ -11,14 +11,13 @@ use anabranch_core::kafka::kind::{declaring_stream, is_deleted, log_partitions};
 use anabranch_core::kafka::{Code, PARTITIONS_MAX, category_of, partition_stream, topic_of};
 use anabranch_core::region::Region;
 use anabranch_core::topic::Settings;
-use anabranch_engine::gateway::Pass;
+use anabranch_gateway::Pass;
 use anabranch_views::offsets::{NotBuilt, PARTITIONS};
 use tokio::time::timeout;
 
-use super::Kafka;
 use super::connection::Session;
-use super::epochs;
 use super::wire::{In, Out, Read};
+use super::{Kafka, epochs};
 
 /// Largest number of topics in the list of all.
 const LISTED_MAX: usize = 10_000;
@@ -223,7 +222,7 @@ impl Kafka {
             nodes.retain(|node| node.is_alive);
             nodes.sort_by_key(|node| (!node.is_leader, node.id != own));
         }
-        let broker = |node: &anabranch_engine::gateway::Neighbour| {
+        let broker = |node: &anabranch_gateway::Neighbour| {
             let (address, distance) =
                 node.kafka.as_ref().map_or((&node.address, self.distance), |at| (at, 0));
             let (host, port) = address.rsplit_once(':')?;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use anabranch_base::admission::{Method, Outcome};
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{EventId, Limits};
-use anabranch_engine::gateway::{Call, Counted, Over, outcome_of};
-use anabranch_proto::Message;
-use anabranch_proto::kurrentdb::{self as wire, Empty};
+use anabranch_gateway::{Call, Counted, Over, outcome_of};
+use anabranch_proto::kurrentdb::Empty;
 use anabranch_proto::well_known::Any;
+use anabranch_proto::{Message, kurrentdb as wire};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, unfold};
 use futures_util::{FutureExt, StreamExt};
@@ -265,7 +265,7 @@ impl Batches {
         let within =
             within.or(self.call.within).unwrap_or(gateway.settings().append_within).min(WITHIN_MAX);
         let mut check = expectation_of(expectation)?;
-        check.stream = anabranch_engine::gateway::validate::check_name(
+        check.stream = anabranch_gateway::appends::validate::check_name(
             "stream",
             check.stream,
             &gateway.settings().limits,

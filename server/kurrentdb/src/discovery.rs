@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use anabranch_core::EventId;
-use anabranch_engine::gateway::{Neighbour, Pass};
+use anabranch_gateway::{Neighbour, Pass};
+use anabranch_proto::kurrentdb as wire;
+use anabranch_proto::kurrentdb::Empty;
 use anabranch_proto::kurrentdb::gossip_server::Gossip;
 use anabranch_proto::kurrentdb::members::{Address, Member};
 use anabranch_proto::kurrentdb::projections_server::Projections;
 use anabranch_proto::kurrentdb::server_features_server::ServerFeatures;
-use anabranch_proto::kurrentdb::{self as wire, Empty};
 use tonic::{Request, Response, Status};
 
 use super::event::{TICKS_PER_MS, Uuids};

@@ -4,7 +4,7 @@ pub(super) use anabranch_views::read::names::{Filter, Wanted};
 
 use anabranch_core::event::category;
 use anabranch_core::retention::settings_of;
-use anabranch_engine::gateway::read::withheld_type;
+use anabranch_gateway::reads::reading::withheld_type;
 use anabranch_proto::{kurrentdb as wire, v1};
 use anabranch_views::read::names::FilterError;
 use tonic::Status;

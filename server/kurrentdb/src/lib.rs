@@ -34,7 +34,7 @@ use anabranch_api::encoded::with_bodies;
 use anabranch_api::{Api, Beside};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, ReadOrder};
-use anabranch_engine::gateway::{Call, Gateway, Leader, Pass};
+use anabranch_gateway::{Call, Gateway, Leader, Pass};
 use anabranch_proto::kurrentdb::gossip_server::GossipServer;
 use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubscriptionsServer;
 use anabranch_proto::kurrentdb::projections_server::ProjectionsServer;
@@ -128,7 +128,7 @@ impl KurrentDb {
     /// Returns the time at which a call that begins now must be answered.
     fn deadline(&self, call: &Call) -> Instant {
         Instant::now()
-            + anabranch_engine::gateway::with_margin(
+            + anabranch_gateway::with_margin(
                 call.within.unwrap_or(self.gateway().settings().append_within),
             )
     }

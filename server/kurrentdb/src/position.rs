@@ -17,7 +17,7 @@ use std::time::Duration;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Dot, EventId, Incarnation, Origin, Seq};
-use anabranch_engine::gateway::Pass;
+use anabranch_gateway::Pass;
 use anabranch_views::read::{Snapshot, cut_abroad, cut_at};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;

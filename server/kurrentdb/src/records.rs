@@ -2,7 +2,7 @@
 
 use anabranch_core::Event;
 use anabranch_core::sequencer::{Expectation, Expected};
-use anabranch_engine::gateway::validate::{at_most, check_name};
+use anabranch_gateway::appends::validate::{at_most, check_name};
 use anabranch_proto::kurrentdb as wire;
 use anabranch_proto::kurrentdb_v2::streams_service_server::StreamsService;
 use anabranch_proto::well_known::Value;

@@ -16,7 +16,7 @@ use anabranch_core::retention::{
 };
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Context, Event, Origin, Seq, Stamp};
-use anabranch_engine::gateway::Call;
+use anabranch_gateway::Call;
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 use anabranch_views::read::{View, first_kept, is_deleted, newest, revisions};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::{EventId, ReadOrder};
-use anabranch_engine::gateway::Pass;
-use anabranch_engine::gateway::read::redact;
+use anabranch_gateway::Pass;
+use anabranch_gateway::reads::reading::redact;
 use anabranch_proto::v1::read_request::{From, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::{kurrentdb as wire, v1};

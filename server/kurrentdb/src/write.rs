@@ -14,7 +14,7 @@ use anabranch_core::region::{Known, RequestKey};
 use anabranch_core::retention::{DELETED, SETTINGS_PREFIX, settings_of};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request, Stamp};
-use anabranch_engine::gateway::{Append, AppendError, Appended, Call, Pass};
+use anabranch_gateway::{Append, AppendError, Appended, Call, Pass};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, Store, StoreError};
 use anabranch_views::read::{View, is_deleted, revisions};

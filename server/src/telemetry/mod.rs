@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn libraries_are_quiet_at_info_and_heard_at_debug() {
         let info = filter(Level::INFO);
-        assert!(info.would_enable("anabranch_server::node", &Level::INFO));
+        assert!(info.would_enable("crate::node", &Level::INFO));
         for level in [Level::INFO, Level::WARN] {
             let filter = filter(level);
             assert!(filter.would_enable("openraft::engine", &Level::ERROR));
@@ -68,7 +68,7 @@ mod tests {
             assert!(filter.would_enable("sled", &Level::WARN));
         }
         assert!(!info.would_enable("sled", &Level::INFO));
-        assert!(!info.would_enable("anabranch_server::node", &Level::DEBUG));
+        assert!(!info.would_enable("crate::node", &Level::DEBUG));
         assert!(filter(Level::DEBUG).would_enable("openraft::engine", &Level::DEBUG));
         assert!(!filter(Level::ERROR).would_enable("sled", &Level::WARN));
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anabranch_client::{Client, event};
 use anabranch_server::config::{Config, Size};
-use anabranch_server::regions::{self, Goal};
+use anabranch_server::gateway::regions::{self, Goal};
 use tempfile::TempDir;
 use tokio::time::Instant;
 

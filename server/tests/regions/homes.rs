@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
-use anabranch_core::Refusal;
 use anabranch_core::aggregate::{Action, Operation, Operations};
 use anabranch_core::class::Change;
 use anabranch_core::event::{Event, Request};
-use anabranch_core::rights;
 use anabranch_core::sequencer::{ClassRefused, Expectation, Expected, Submission};
-use anabranch_server::regions::{Goal, Terms};
+use anabranch_core::{Refusal, rights};
+use anabranch_server::gateway::regions::{Goal, Terms};
 use anabranch_server::shard::{AppendError, Appended};
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anabranch_core::Refusal;
 use anabranch_core::class::Change::Declared;
 use anabranch_core::sequencer::ClassRefused;
-use anabranch_server::regions::{self, ChangeError, Changed, Deciders, Goal, Terms};
+use anabranch_server::gateway::regions::{self, ChangeError, Changed, Deciders, Goal, Terms};
 use anabranch_server::shard::AppendError;
 use tokio::time::Instant;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anabranch_core::residency::Rule;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Bundle, EventId, Format, Seq};
-use anabranch_server::regions::{Goal, Terms};
+use anabranch_server::gateway::regions::{Goal, Terms};
 use anabranch_server::shard::AppendError;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Origin, Seq};
 use anabranch_log::disk::MemoryDisk;
-use anabranch_server::regions::{Goal, Terms};
+use anabranch_server::gateway::regions::{Goal, Terms};
 use anabranch_server::shard::AppendError;
 use tokio::time::Instant;
 

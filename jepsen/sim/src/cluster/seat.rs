@@ -16,10 +16,10 @@ use anabranch_log::archive::DiskKeys;
 use anabranch_procedures::restore::{self, SavedKeys};
 use anabranch_server::config::ValidConfig;
 use anabranch_server::env::{Ed25519, Storage};
+use anabranch_server::gateway::regions::Goal;
 use anabranch_server::keys::at_rest::Keyring;
 use anabranch_server::keys::{FILE, Master, Sizes};
 use anabranch_server::node::{Environment, Node, Scope, Survivor, TimerChoice};
-use anabranch_server::regions::Goal;
 use anabranch_server::shard::Shard;
 use anabranch_workload::liar::Liar;
 use parking_lot::Mutex;
@@ -29,6 +29,7 @@ use super::shape::{NodeAt, region_name};
 use super::{BACKUPS, SAVED_KEYS, SimSites, cramped};
 use crate::journal::Journal;
 use crate::world::{Gate, SimClock, SimNet, SimSeeds, SimStorage, Weather, seeds, udp};
+
 pub use operator::Order;
 
 /// One seed in so many has real signatures. They cost time, and no simulated region attacks the algorithm.

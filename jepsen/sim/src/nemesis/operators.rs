@@ -5,7 +5,7 @@ use std::time::Duration;
 use anabranch_core::RegionName;
 use anabranch_core::atlas::members::{Members, Status};
 use anabranch_core::import::Held;
-use anabranch_server::regions::{Deciders, Goal, Terms};
+use anabranch_server::gateway::regions::{Deciders, Goal, Terms};
 use anabranch_server::shard::Shard;
 
 use super::{Fault, Kind, Nemesis, What, leader_of};

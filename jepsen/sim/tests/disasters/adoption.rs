@@ -9,7 +9,7 @@ use anabranch_core::subject::SUBJECT;
 use anabranch_log::disk::MemoryDisk;
 use anabranch_proto::convert::refusal_of;
 use anabranch_proto::v1::refusal::Reason;
-use anabranch_server::regions::{Goal, Terms};
+use anabranch_server::gateway::regions::{Goal, Terms};
 use anabranch_server::shard::Shard;
 use anabranch_sim::cluster::region_name;
 

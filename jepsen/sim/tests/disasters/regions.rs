@@ -1,7 +1,7 @@
 //! Disasters of one region among three. It was cut off before, so the others lack its newest events.
 
 use anabranch_client::{Client, event};
-use anabranch_server::regions::{Goal, Terms};
+use anabranch_server::gateway::regions::{Goal, Terms};
 use anabranch_sim::cluster::region_name;
 
 use super::*;

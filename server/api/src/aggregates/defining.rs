@@ -9,7 +9,7 @@ use anabranch_core::declared::Declare;
 use anabranch_core::json::vet;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Refusal};
-use anabranch_engine::gateway::Call;
+use anabranch_gateway::Call;
 use anabranch_log::store::StoreError;
 use anabranch_proto::{convert, v1};
 use anabranch_shard::Shard;

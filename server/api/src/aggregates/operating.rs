@@ -11,7 +11,7 @@ use anabranch_core::event::{ProducerTag, category};
 use anabranch_core::json::{Json, Unfit, vet};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, EventId, ProducerId, RegionName, rights};
-use anabranch_engine::gateway::{Pass, seen_in};
+use anabranch_gateway::{Pass, seen_in};
 use anabranch_proto::convert::{Problem, invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_shard::Shard;

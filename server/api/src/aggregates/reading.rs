@@ -9,7 +9,7 @@ use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::json::Json;
 use anabranch_core::{Context, SessionToken};
-use anabranch_engine::gateway::read::covering;
+use anabranch_gateway::reads::reading::covering;
 use anabranch_proto::v1;
 use anabranch_shard::Shard;
 use anabranch_views::aggregates::{AggregateError, Parts, Shown};

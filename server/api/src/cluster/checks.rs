@@ -2,7 +2,7 @@
 
 use anabranch_core::atlas::members::Status as Part;
 use anabranch_core::{Region, RegionName};
-use anabranch_engine::regions::Goal;
+use anabranch_gateway::regions::Goal;
 use tonic::Status;
 
 /// Refuses to finalize the format that brings the refusal, if it may meet an application.

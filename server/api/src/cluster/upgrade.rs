@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anabranch_core::atlas::members::Status as Part;
 use anabranch_core::{Format, Region, ShardId};
-use anabranch_engine::gateway::forward::{passed_on, was_forwarded};
-use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
+use anabranch_gateway::forward::{passed_on, was_forwarded};
+use anabranch_gateway::route::{Ask, decoded, other_leader};
 use anabranch_proto::Message;
 use anabranch_proto::v1::{StatusRequest, StatusResponse, UpgradeRequest, UpgradeResponse};
 use futures_util::future::join_all;

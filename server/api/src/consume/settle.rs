@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anabranch_core::groups::{DELAY_MAX, Outcome, Receipt};
 use anabranch_core::{Context, SessionToken};
-use anabranch_engine::gateway::validate::at_most;
-use anabranch_engine::gateway::wire::read_receipts;
-use anabranch_engine::gateway::{Call, Failed};
+use anabranch_gateway::appends::validate::at_most;
+use anabranch_gateway::wire::read_receipts;
+use anabranch_gateway::{Call, Failed};
 use anabranch_proto::convert::invalid;
 use anabranch_proto::v1;
 use anabranch_proto::v1::settlement::Outcome as Asked;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anabranch_core::groups::{self, Receipt};
 use anabranch_core::{Region, SessionToken};
-use anabranch_engine::gateway::wire::read_receipts;
-use anabranch_engine::gateway::{Failed, Pass};
+use anabranch_gateway::wire::read_receipts;
+use anabranch_gateway::{Failed, Pass};
 use anabranch_proto::v1;
 use anabranch_views::moved::Moved;
 use futures_util::future::{join, join_all};

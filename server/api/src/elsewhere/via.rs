@@ -3,8 +3,8 @@
 use anabranch_core::RegionName;
 use anabranch_core::refusal::Withheld;
 use anabranch_core::residency::Rules;
-use anabranch_engine::gateway::Gateway;
-use anabranch_engine::gateway::route::VIA;
+use anabranch_gateway::Gateway;
+use anabranch_gateway::route::VIA;
 use anabranch_proto::convert::invalid;
 use anabranch_proto::internal::Call;
 use anabranch_proto::{Message, v1};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anabranch_core::groups::{Failed, Group};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder};
-use anabranch_engine::gateway::cursors::stamped;
+use anabranch_gateway::reads::cursors::stamped;
 use anabranch_proto::v1;
 use anabranch_shard::Shard;
 use anabranch_views::read::groups::{Lag, by_dots};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anabranch_base::env::blocking;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, EventId, groups};
-use anabranch_engine::gateway::{Append, Call, in_some_shards};
+use anabranch_gateway::{Append, Call, in_some_shards};
 use anabranch_log::index::Direction;
 use anabranch_proto::v1::GroupChanged;
 use anabranch_shard::{GroupStep, GroupSteps, Shard};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anabranch_core::groups::{Change, Group, Record, Settings};
 use anabranch_core::{Context, Dot, EventRef};
-use anabranch_engine::gateway::{Attempt, Call};
+use anabranch_gateway::{Attempt, Call};
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::invalid_as;
 use anabranch_proto::v1;

@@ -6,7 +6,7 @@ use anabranch_core::event::category;
 use anabranch_core::groups::{SAVEPOINT_PREFIX, Settings};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Cursor, Dot, EventRef, Stamp};
-use anabranch_engine::gateway::Pass;
+use anabranch_gateway::Pass;
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 use anabranch_shard::ShardState;

@@ -1,7 +1,7 @@
 //! Limits on what one caller can make a node hold, seen through the account that counts it.
 
 use anabranch_base::admission::Caller;
-use anabranch_engine::gateway::Settings;
+use anabranch_gateway::Settings;
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_request::{All, Target};
 use anabranch_proto::v1::read_response::Frame;

@@ -10,9 +10,9 @@ use anabranch_core::class::{Change, Home};
 use anabranch_core::event::{Event, ProducerTag};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{EventId, NodeId, ProducerId, Refusal, RegionName, SessionToken};
-use anabranch_engine::gateway::carry::HOPS_MAX;
-use anabranch_engine::gateway::forward::{hops, set_hops};
-use anabranch_engine::gateway::{Append, AppendError, Call, Settings, wire};
+use anabranch_gateway::appends::carry::HOPS_MAX;
+use anabranch_gateway::forward::{hops, set_hops};
+use anabranch_gateway::{Append, AppendError, Call, Settings, wire};
 use anabranch_gossip::{
     Cut, DevCa, Environment, Gossip, GossipConfig, LinkRules, PeerRegion, Served, ShapedUdp,
     SystemResolver, Tuning,

@@ -2,7 +2,7 @@
 
 use anabranch_base::admission::Caller;
 use anabranch_core::{RegionName, SessionToken};
-use anabranch_engine::gateway::forward::passed_on;
+use anabranch_gateway::forward::passed_on;
 use anabranch_proto::v1;
 use anabranch_proto::v1::classes_server::Classes;
 use anabranch_proto::v1::expectation::{Expected, NoStream};

@@ -10,7 +10,7 @@ use anabranch_base::env::{
 };
 use anabranch_core::region::REMEMBERED_BYTES;
 use anabranch_core::{NodeId, RegionName, ShardId};
-use anabranch_engine::gateway::{Gateway, Parts, Settings};
+use anabranch_gateway::{Gateway, Parts, Settings};
 use anabranch_gossip::Gossip;
 use anabranch_log::LogOptions;
 use anabranch_log::derived::FileCheckpoints;

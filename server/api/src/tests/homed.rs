@@ -3,8 +3,8 @@
 use anabranch_core::class::Change;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::{Context, ProducerId, Seq, SessionToken};
-use anabranch_engine::gateway::carry::{Counts, HOPS_MAX};
-use anabranch_engine::gateway::forward::set_hops;
+use anabranch_gateway::appends::carry::{Counts, HOPS_MAX};
+use anabranch_gateway::forward::set_hops;
 use anabranch_proto::carried::{CarriedAppend, read_appended};
 use anabranch_proto::v1;
 use anabranch_proto::v1::expectation::{Expected, NoStream};

@@ -3,7 +3,7 @@
 use std::io;
 
 use anabranch_base::admission;
-use anabranch_engine::gateway::Settings;
+use anabranch_gateway::Settings;
 use anabranch_proto::Message;
 use anabranch_proto::lane::{ANSWER, CANCEL, Call, FAILED, Head, NOT_TAKEN, PING, USED_FOR, Wire};
 use anabranch_proto::v1::aggregates_client::AggregatesClient;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use anabranch_base::traces::TraceParent;
 use anabranch_core::limits::HEARTBEAT_DEFAULT;
-use anabranch_engine::gateway::Pass;
-use anabranch_engine::gateway::read::Reading;
+use anabranch_gateway::Pass;
+use anabranch_gateway::reads::reading::Reading;
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_response::{Frame as WireFrame, Heartbeat};
 use anabranch_views::read::{Content, Filter, From, Spec};

@@ -18,7 +18,7 @@ use anabranch_core::kafka::{COMMIT_PREFIX, Code, STAGED_PREFIX, STAGED_STREAM, g
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Event, Refusal, RegionName};
-use anabranch_engine::gateway::{AppendError, Call, Gateway};
+use anabranch_gateway::{AppendError, Call, Gateway};
 use anabranch_shard::ShardState;
 use anabranch_views::conflicts::COMMIT_BEGAN;
 use bytes::Bytes;

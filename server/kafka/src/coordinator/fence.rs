@@ -15,7 +15,7 @@ use anabranch_core::kafka::category_of;
 use anabranch_core::kafka::group::{Group, Request};
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::transaction::Transaction;
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 
 use super::question::Question;
 use super::{Open, Trouble, ledger};

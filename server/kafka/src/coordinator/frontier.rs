@@ -2,7 +2,7 @@
 
 use anabranch_core::codec::Reader;
 use anabranch_core::{Context, RegionName};
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 
 use super::question::{Reply, Request, question};
 use super::{ANSWER_WITHIN, Trouble};

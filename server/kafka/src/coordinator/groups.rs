@@ -1,9 +1,8 @@
 //! Groups at their coordinator: storing what they decide, and changing their home.
 
 use anabranch_core::RegionName;
-use anabranch_core::kafka::Code;
-use anabranch_core::kafka::group;
-use anabranch_engine::gateway::Gateway;
+use anabranch_core::kafka::{Code, group};
+use anabranch_gateway::Gateway;
 use tokio::time::Instant;
 
 use super::ledger::Along;

@@ -6,8 +6,8 @@ use anabranch_core::RegionName;
 use anabranch_core::atlas::members::Status;
 use anabranch_core::kafka::transaction;
 use anabranch_core::residency::Holders;
-use anabranch_engine::gateway::Gateway;
-use anabranch_engine::gateway::route::Way;
+use anabranch_gateway::Gateway;
+use anabranch_gateway::route::Way;
 use bytes::Bytes;
 
 use super::question::{Question, Request};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anabranch_core::RegionName;
 use anabranch_core::kafka::GROUP_PREFIX;
 use anabranch_core::kafka::group::{Answer, Group, Request};
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};

@@ -14,7 +14,7 @@ use anabranch_core::kafka::WHOLE_EVERY;
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Event, RegionName, Request};
-use anabranch_engine::gateway::{Call, Failed, Gateway, Pass};
+use anabranch_gateway::{Call, Failed, Gateway, Pass};
 use anabranch_log::store::PlacedEvent;
 use anabranch_shard::ShardState;
 use anabranch_views::read::revisions;

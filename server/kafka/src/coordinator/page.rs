@@ -9,7 +9,7 @@ use std::ops::Range;
 use anabranch_core::Event;
 use anabranch_core::kafka::STAGED_STREAM;
 use anabranch_core::residency::Holders;
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 
 use super::Trouble;
 use crate::batch::Batch;

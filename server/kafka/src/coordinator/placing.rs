@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anabranch_core::event::category;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::transaction::{Answer, Request, Transaction};
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 use parking_lot::Mutex;
 
 use super::ledger::events_in;

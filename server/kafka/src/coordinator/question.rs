@@ -9,7 +9,7 @@ use anabranch_core::kafka::{
     Code, GROUP_PREFIX, Move, TRANSACTION_PREFIX, group, is_id, transaction,
 };
 use anabranch_core::{DecodeError, RegionName};
-use anabranch_engine::gateway::{Gateway, route};
+use anabranch_gateway::{Gateway, route};
 use anabranch_views::read::newest;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anabranch_core::event::category;
 use anabranch_core::{Context, RegionName};
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 use tokio::time::{Instant, sleep};
 
 use super::Trouble;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anabranch_base::env::blocking;
 use anabranch_core::kafka::transaction::Transaction;
 use anabranch_core::kafka::{Code, STAGED_PREFIX, TRANSACTION_PREFIX};
-use anabranch_engine::gateway::Gateway;
+use anabranch_gateway::Gateway;
 
 use super::Trouble;
 use super::ledger::{Head, Ledger};

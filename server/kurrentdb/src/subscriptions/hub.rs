@@ -9,7 +9,7 @@ use std::time::Duration;
 use anabranch_base::admission::Account;
 use anabranch_core::groups::{HELD_MAX, Outcome};
 use anabranch_core::refusal::Withheld;
-use anabranch_engine::gateway::Pass;
+use anabranch_gateway::Pass;
 use anabranch_proto::kurrentdb::consume_request::Action;
 use anabranch_proto::v1::groups_server::Groups;
 use anabranch_proto::v1::settlement::Outcome as Settled;

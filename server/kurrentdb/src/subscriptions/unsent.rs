@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anabranch_base::admission::{Account, Deposit, Held};
 use anabranch_core::EventId;
-use anabranch_engine::gateway::read::is_deleted_by_now;
+use anabranch_gateway::reads::reading::is_deleted_by_now;
 use anabranch_proto::{Message, v1};
 use parking_lot::Mutex;
 use tonic::Status;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::residency::Holders;
-use anabranch_server::gateway::validate::HOLDERS_KEY;
+use anabranch_server::gateway::appends::validate::HOLDERS_KEY;
 use serde_json::value::RawValue;
 
 use super::tags;

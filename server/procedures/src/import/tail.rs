@@ -12,7 +12,7 @@ use anabranch_client::{
 use anabranch_core::Seq;
 use anabranch_core::kafka::is_ledger;
 use anabranch_core::system::SystemStream;
-use anabranch_server::gateway::validate::HOLDERS_KEY;
+use anabranch_server::gateway::appends::validate::HOLDERS_KEY;
 use anabranch_server::kafka::recovery::LostCommits;
 use anyhow::{Result, bail};
 

@@ -6,7 +6,7 @@ use anabranch_base::utc::parse_date_ms;
 use anabranch_core::Stamp;
 use anabranch_core::happened::TIME_KEY;
 use anabranch_core::residency::WITHHELD;
-use anabranch_engine::gateway::read::withheld_type;
+use anabranch_gateway::reads::reading::withheld_type;
 use anabranch_proto::convert::event_id;
 use anabranch_proto::v1::read_request::{All, End, From, Target};
 use anabranch_proto::v1::read_response::Frame;

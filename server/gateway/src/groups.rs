@@ -1,0 +1,5 @@
+//! Consumer groups.
+
+pub(crate) mod dispatch;
+pub(crate) mod kafka;
+pub(crate) mod reports;
