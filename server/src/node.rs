@@ -39,7 +39,6 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::api::{self, Api};
 use crate::config::ValidConfig;
 use crate::console;
 use crate::env::{
@@ -47,6 +46,7 @@ use crate::env::{
     SystemClock, TokioNet, blocking,
 };
 use crate::gateway::{self, Gateway, WeakGateway, regions};
+use crate::grpc::{self, Api};
 use crate::identity::{DataFolder, FolderError};
 use crate::kafka::{self, Coordinator};
 use crate::keys::Keys;
@@ -231,7 +231,7 @@ impl Node {
                 *id,
                 Served {
                     source: (environment.tell)(shard.source()),
-                    answer: Some(gateway.answerer(api::answer_call)),
+                    answer: Some(gateway.answerer(grpc::answer_call)),
                 },
             )
         };
@@ -721,7 +721,7 @@ fn serve_api(
     let failed = failed.clone();
     let global = global.map(|(listener, port)| (listener, Port::Global(port)));
     let serve = |(listener, port)| {
-        api::serve(
+        grpc::serve(
             listener,
             api.clone(),
             KurrentDb::beside(&api, port),

@@ -2,7 +2,7 @@
 //!
 //! A protocol reads its callers' messages, asks the gateway and writes answers in its own words. It need
 //! not know which node leads, which shard a stream is in, or which region is its home. `anabranch.v1`
-//! (`anabranch_api`) is one such protocol; another one is a folder or a crate beside it.
+//! (`anabranch_grpc`) is one such protocol; another one is a folder or a crate beside it.
 //!
 //! ```text
 //!   Append, Call

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_api::leaving;
 use anabranch_base::admission::{Evicted, Held};
 use anabranch_base::env::Remote;
 use anabranch_gateway::Credentials;
+use anabranch_grpc::leaving;
 use anabranch_proto::convert::refusal_status;
 use axum::RequestPartsExt;
 use axum::body::{Body, HttpBody};

@@ -26,8 +26,8 @@ pub use sites::is_own_name;
 
 use std::sync::Arc;
 
-use anabranch_api::Services;
 use anabranch_gateway::Gateway;
+use anabranch_grpc::Services;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;

@@ -5,9 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_api::Api;
 use anabranch_base::admission::Caller;
 use anabranch_base::env::{Connection, Kept, Listener, Secured, connections};
+use anabranch_grpc::Api;
 use axum::{Extension, Router};
 use futures_util::StreamExt;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};

@@ -30,11 +30,11 @@ mod write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_api::encoded::with_bodies;
-use anabranch_api::{Api, Beside};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, ReadOrder};
 use anabranch_gateway::{Call, Gateway, Leader, Pass};
+use anabranch_grpc::encoded::with_bodies;
+use anabranch_grpc::{Api, Beside};
 use anabranch_proto::kurrentdb::gossip_server::GossipServer;
 use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubscriptionsServer;
 use anabranch_proto::kurrentdb::projections_server::ProjectionsServer;

@@ -5,8 +5,6 @@ mod stored;
 
 use std::sync::Arc;
 
-use anabranch_api::encoded::Messages;
-use anabranch_api::runs::Run;
 use anabranch_base::admission::Account;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
@@ -16,6 +14,8 @@ use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED, settings_of};
 use anabranch_core::{Context, Cursor, Incarnation, ReadOrder};
 use anabranch_gateway::Pass;
 use anabranch_gateway::reads::reading::is_deleted_by_now;
+use anabranch_grpc::encoded::Messages;
+use anabranch_grpc::runs::Run;
 use anabranch_proto::convert::read_order;
 use anabranch_proto::kurrentdb::read_request::Options;
 use anabranch_proto::kurrentdb::read_response::{Checkpoint, Content, Progress};

@@ -1,8 +1,8 @@
 //! The service `Streams`.
 
-use anabranch_api::encoded::respond;
 use anabranch_base::admission::Outcome;
 use anabranch_core::sequencer::Expected;
+use anabranch_grpc::encoded::respond;
 use anabranch_proto::kurrentdb::append_response::Wrong;
 use anabranch_proto::kurrentdb::streams_server::Streams;
 use anabranch_proto::kurrentdb::{self as wire, Empty};

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use anabranch_api::is_repeat;
 use anabranch_base::admission::Held;
 use anabranch_base::env::blocking;
 use anabranch_core::event::{ContentHash, Spare};
@@ -15,6 +14,7 @@ use anabranch_core::retention::{DELETED, SETTINGS_PREFIX, settings_of};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request, Stamp};
 use anabranch_gateway::{Append, AppendError, Appended, Call, Pass};
+use anabranch_grpc::is_repeat;
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, Store, StoreError};
 use anabranch_views::read::{View, is_deleted, revisions};

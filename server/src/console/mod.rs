@@ -26,7 +26,7 @@ use crate::gateway::Gateway;
 use crate::telemetry::Readings;
 use listener::Bounded;
 
-pub use crate::api::Services;
+pub use crate::grpc::Services;
 
 /// Parts of a node that the console shows.
 #[derive(Clone)]

@@ -10,8 +10,8 @@ use anyhow::{Context, Result};
 
 use super::stopped::Stopped;
 use super::{Environment, shard_config};
-use crate::api::{Salvaged, salvage};
 use crate::config::ValidConfig;
+use crate::grpc::{Salvaged, salvage};
 use crate::keys::{KeyError, Keys};
 use crate::shard::saved_state;
 

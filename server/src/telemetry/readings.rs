@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::metrics::Page;
 use super::process::Process;
-use crate::api::Api;
 use crate::env::{Clock, RealStorage, Storage, blocking};
+use crate::grpc::Api;
 use crate::raft::Identity;
 use crate::shard::{BackupCheck, Shard};
 use crate::views::read::groups::Lag;

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use anabranch_client::{AppendPart, Event};
 use anabranch_core::event::category;
-use anabranch_server::api::Salvaged;
+use anabranch_procedures::partitions::Partitions;
 use anabranch_server::config::{Config, Overrides};
 use anabranch_server::env::blocking;
+use anabranch_server::grpc::Salvaged;
 use anabranch_server::node::{Environment, Salvager};
 use anyhow::{Result, ensure};
 
@@ -15,7 +16,6 @@ use super::Exit;
 use super::export::{Seen, name_withheld};
 use super::print::clean;
 use crate::history::{Entry, HistoryWriter};
-use anabranch_procedures::partitions::Partitions;
 
 /// Export the intact events of a damaged node, also if it does not start
 ///
