@@ -46,7 +46,7 @@ use crate::env::{
     SystemClock, TokioNet, blocking,
 };
 use crate::gateway::{self, Gateway, WeakGateway, regions};
-use crate::grpc::{self, Api};
+use crate::grpc;
 use crate::identity::{DataFolder, FolderError};
 use crate::kafka::{self, Coordinator};
 use crate::keys::Keys;
@@ -225,13 +225,12 @@ impl Node {
         let finishing = after_restore.map(|work| work.begin(gateway.clone(), &config.region, disk));
         let coordinator = Arc::new(Coordinator::default());
         gateway.coordinate_by(Arc::clone(&coordinator) as _);
-        let api = Api::new(gateway.clone());
         let served = |(id, shard): (&ShardId, &Shard)| {
             (
                 *id,
                 Served {
                     source: (environment.tell)(shard.source()),
-                    answer: Some(gateway.answerer(grpc::answer_call)),
+                    answer: Some(gateway.answerer(gateway::elsewhere::answer_call)),
                 },
             )
         };
@@ -250,7 +249,7 @@ impl Node {
         let service = RaftService::new(Arc::clone(&identity)).telling_time(move || time.tell());
         shards.values().for_each(|shard| service.mount(shard.raft()));
         let failed = watch::Sender::new(None);
-        let served = (service.clone(), api.operator());
+        let served = (service.clone(), grpc::operator(&gateway));
         let raft = serve_raft(raft_listener, served, tls.clone(), &failed);
         let ended = CancellationToken::new();
         let console = console.map(|listener| {
@@ -258,14 +257,14 @@ impl Node {
                 installation: config.installation.clone(),
                 identity,
                 gossip: gossip.clone(),
-                api: api.clone(),
+                gateway: gateway.clone(),
                 clock: Arc::clone(&environment.clock),
                 data_dir: config.data_dir.clone(),
                 memory_bytes: config.sizes().total.0,
                 tls: tls.clone(),
                 stopping: ended.clone(),
             });
-            let services = console::Services::new(api.services());
+            let services = grpc::services(&gateway);
             serve_console(
                 listener,
                 console::Parts {
@@ -290,8 +289,8 @@ impl Node {
                 },
             )
         });
-        let http = http.map(|listener| serve_http(listener, api.clone(), &config));
-        let api = serve_api(api_listener, global, api, &failed);
+        let http = http.map(|listener| serve_http(listener, gateway.clone(), &config));
+        let api = serve_api(api_listener, global, gateway.clone(), &failed);
         let inner = Inner {
             config,
             folder,
@@ -714,7 +713,7 @@ fn serve_raft(
 fn serve_api(
     listener: Box<dyn Listener>,
     global: Option<(Box<dyn Listener>, u16)>,
-    api: Api,
+    gateway: Gateway,
     failed: &watch::Sender<Option<String>>,
 ) -> Serving {
     let stop = CancellationToken::new();
@@ -723,8 +722,8 @@ fn serve_api(
     let serve = |(listener, port)| {
         grpc::serve(
             listener,
-            api.clone(),
-            KurrentDb::beside(&api, port),
+            gateway.clone(),
+            KurrentDb::beside(&gateway, port),
             stop.clone().cancelled_owned(),
         )
     };
@@ -743,9 +742,10 @@ fn serve_kafka(listener: Box<dyn Listener>, parts: kafka::Parts) -> Serving {
     Serving { stop, task: Mutex::new(Some(task)) }
 }
 
-fn serve_http(listener: Box<dyn Listener>, api: Api, config: &ValidConfig) -> Serving {
+fn serve_http(listener: Box<dyn Listener>, gateway: Gateway, config: &ValidConfig) -> Serving {
     let stop = CancellationToken::new();
-    let serving = anabranch_http::serve(listener, api, config.http_origins.clone(), stop.clone());
+    let serving =
+        anabranch_http::serve(listener, gateway, config.http_origins.clone(), stop.clone());
     Serving { stop, task: Mutex::new(Some(tokio::spawn(serving))) }
 }
 

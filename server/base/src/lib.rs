@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod env;
+pub mod grpc;
 pub mod hex;
 pub mod keys;
 pub mod text;

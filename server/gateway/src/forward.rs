@@ -5,16 +5,20 @@
 
 mod shown;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_base::traces::TraceParent;
 use anabranch_core::ShardId;
+use anabranch_proto::convert::TRACEPARENT;
 use anabranch_shard::Shard;
 use tokio::time::Instant;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
-use tonic::{Request, Status};
+use tonic::{Extensions, Request, Status};
 
 use super::route::{Ask, decoded};
 use super::{Append, Appended, Call, Failed, Gateway, wire};
+use crate::Pass;
 
 pub(crate) use shown::once_shown;
 
@@ -32,6 +36,34 @@ const ACCESS_VERSION: &str = "anabranch-access-version";
 const CONTINUATION: &str = "anabranch-continuation";
 
 impl Gateway {
+    /// Returns the caller of a request of gRPC. With access control, one that has not logged in may do nothing.
+    pub fn pass_in(&self, extensions: &Extensions) -> Arc<Pass> {
+        let unknown = || {
+            if self.settings().access.is_some() {
+                self.pass_of_user(":nobody")
+            } else {
+                self.own_pass()
+            }
+        };
+        extensions.get().cloned().unwrap_or_else(unknown)
+    }
+
+    /// Reads the circumstances of a request of gRPC.
+    pub fn call_of<T>(&self, request: &Request<T>) -> Call {
+        let metadata = request.metadata();
+        Call {
+            // Only nodes get this mark past the log-in.
+            is_checked: was_forwarded(metadata),
+            checked_by_version: checked_by_version(metadata),
+            is_forwarded: was_forwarded(metadata),
+            is_continuation: is_continuation(metadata),
+            hops: hops(metadata),
+            shard: forwarded_for(metadata),
+            trace: traceparent(metadata),
+            ..Call::new(self.pass_in(request.extensions()), within(metadata))
+        }
+    }
+
     /// Appends through the leader at `address`, and waits until this node shows the append.
     pub(crate) async fn append_there(
         &self,
@@ -118,4 +150,30 @@ pub fn passed_on<T>(message: T, within: Duration) -> Request<T> {
     request.set_timeout(within);
     request.metadata_mut().insert(FORWARDED, AsciiMetadataValue::from_static("1"));
     request
+}
+
+/// Returns the trace context of a call, if it has one.
+pub fn traceparent(metadata: &MetadataMap) -> Option<TraceParent> {
+    TraceParent::parse(metadata.get(TRACEPARENT)?.to_str().ok()?)
+}
+
+/// Returns the time that the caller gives, if it gives any.
+///
+/// Shape: as gRPC has it, up to 8 digits and a unit.
+pub fn within(metadata: &MetadataMap) -> Option<Duration> {
+    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|b| b.is_ascii_digit()) {
+        return None;
+    }
+    let value: u64 = digits.parse().ok()?;
+    match unit {
+        "H" => Some(Duration::from_secs(value * 3600)),
+        "M" => Some(Duration::from_secs(value * 60)),
+        "S" => Some(Duration::from_secs(value)),
+        "m" => Some(Duration::from_millis(value)),
+        "u" => Some(Duration::from_micros(value)),
+        "n" => Some(Duration::from_nanos(value)),
+        _ => None,
+    }
 }

@@ -1,41 +1,33 @@
-//! The gateway: appending and [reading](read), as every protocol shares them.
+//! The gateway: the one way into a node, which all protocols share.
 //!
 //! A protocol reads its callers' messages, asks the gateway and writes answers in its own words. It need
-//! not know which node leads, which shard a stream is in, or which region is its home. `anabranch.v1`
-//! (`anabranch_grpc`) is one such protocol; another one is a folder or a crate beside it.
+//! not know which node leads, which shard a stream is in, or which region is its home.
 //!
-//! ```text
-//!   Append, Call
-//!        │
-//!        ▼
-//!    validate, access
-//!        │
-//!        └──────► is this node the leader? ── no ──► forward: the leader's gateway
-//!                     │ yes
-//!                     ▼
-//!           wait for what the caller has seen; check schemas; encrypt
-//!                     │
-//!                     ▼
-//!           shard: sequencer, Raft ──► Appended
-//!                     ├── another region is the home ──► carry: the home's gateway
-//!                     └── too few rights to a counter ──► rights: ask another region, then try again
-//! ```
+//! The calls are grouped by what users do: [`Appends`], [`Reads`], [`Groups`], [`Aggregates`], [`Conflicts`], [`Admin`] and
+//! [`Backups`]. Each takes a [`Call`] and a message of `anabranch.v1`, because nodes and regions pass calls on in that form.
+//! [`entry`] has the checks that come before any of them.
 //!
 //! A [`Refusal`] means that nothing was written. An append that may have been written is never called
-//! refused ([`AppendError`]). Nodes and regions pass appends on in messages of `anabranch.v1`.
-//! Those conversions are in `wire`; nothing here knows the words of another protocol.
+//! refused ([`AppendError`]).
 
 mod access;
 mod admin;
 mod advertised;
+mod aggregates;
 pub mod appends;
+mod call;
+mod conflicts;
 mod counted;
+pub mod elsewhere;
+pub mod entry;
 mod foreign;
 pub mod forward;
 pub mod groups;
 mod health;
 mod neighbours;
+mod page;
 pub mod reads;
+pub mod refusal;
 pub mod regions;
 pub mod route;
 mod sessions;
@@ -44,17 +36,26 @@ mod shards;
 pub mod wire;
 
 pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password};
+pub use admin::Admin;
+pub use admin::backup::Backups;
 pub use advertised::{Addresses, Advertised};
-pub use appends::admit::{Append, Appended, Call, SpareAppend};
-pub use appends::admit::{in_some_shards, with_margin};
+pub use aggregates::Aggregates;
+pub use appends::Appends;
+pub use appends::admit::{Append, Appended, SpareAppend, in_some_shards, with_margin};
 pub use appends::attempt::Attempt;
 pub use appends::carry::{AnswerCall, Coordinate};
 pub use appends::failure::{AppendError, Doubt, Failed};
 pub use appends::two_phases::{Decided, Decision, Prepare};
+pub use call::Call;
+pub use conflicts::Conflicts;
 pub use counted::{Counted, outcome_of};
 pub use groups::dispatch::ClaimError;
 pub use groups::kafka::KafkaGroups;
+pub use groups::savepoints::SavedFor;
+pub use groups::{Groups, is_repeat};
 pub use neighbours::{Leader, Neighbour};
+pub use reads::Reads;
+pub use reads::salvage::{Salvaged, salvage};
 pub use settings::{Settings, Tls};
 pub use shards::{NoShard, Shards, seen_in};
 
@@ -178,6 +179,35 @@ impl Gateway {
             traces,
         };
         Self { inner: Opaque::new(inner) }
+    }
+
+    /// Returns the calls that append events.
+    pub fn appends(&self) -> Appends {
+        Appends { gateway: self.clone() }
+    }
+    /// Returns the calls that read events.
+    pub fn reads(&self) -> Reads {
+        Reads { gateway: self.clone() }
+    }
+    /// Returns the calls that work with consumer groups.
+    pub fn groups(&self) -> Groups {
+        Groups { gateway: self.clone() }
+    }
+    /// Returns the calls that work with aggregates.
+    pub fn aggregates(&self) -> Aggregates {
+        Aggregates { gateway: self.clone() }
+    }
+    /// Returns the calls that list and resolve conflicts.
+    pub fn conflicts(&self) -> Conflicts {
+        Conflicts { gateway: self.clone() }
+    }
+    /// Returns the calls that change settings, or ask for the status.
+    pub fn admin(&self) -> Admin {
+        Admin { gateway: self.clone() }
+    }
+    /// Returns the calls that copy the log.
+    pub fn backups(&self) -> Backups {
+        Backups { gateway: self.clone() }
     }
 
     /// Names of this node and its region.

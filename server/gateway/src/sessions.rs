@@ -4,14 +4,18 @@ use std::collections::HashSet;
 
 use anabranch_core::context::LastStamp;
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::{Context, Origin, Refusal, Seq, Stamp};
+use anabranch_core::{Context, Origin, Refusal, Seq, SessionToken, Stamp};
 use anabranch_shard::Shard;
-use anabranch_views::read::is_stamp_surely_intact;
+use anabranch_views::read::{Target, is_stamp_surely_intact};
 use parking_lot::Mutex;
-use tokio::time::{Duration, timeout};
+use tokio::time::{Duration, Instant, timeout};
+use tonic::Status;
 
 use super::Gateway;
 use crate::reads::cursors::replaced_in;
+use crate::reads::reading::covering;
+use crate::refusal::{not_caught_up, write_lost};
+use crate::{Failed, seen_in, wire};
 
 /// Number of stamps that are remembered as right.
 const COMPARED_MAX: usize = 4_096;
@@ -98,4 +102,59 @@ impl Gateway {
         }
         Ok(())
     }
+}
+
+impl Gateway {
+    /// Waits until this node holds what the caller has seen of the shard. Returns what it has seen of all shards.
+    pub(crate) async fn await_session(
+        &self,
+        shard: &Shard,
+        token: bytes::Bytes,
+        deadline_ms: u32,
+    ) -> Result<Context, Status> {
+        let seen = self.seen(token).await?;
+        let wanted = seen_in(&seen, shard).map_err(write_lost)?;
+        let wait = self.session_wait_ms(deadline_ms);
+        let caught_up = shard.await_context(&wanted, Instant::now() + wait).await;
+        caught_up.map_err(|missing| {
+            not_caught_up(format!("not caught up with the session in {wait:?}"), &missing, wait)
+        })?;
+        self.check_session(&seen).await.map_err(anabranch_proto::convert::refusal_status)?;
+        Ok(seen)
+    }
+
+    /// Returns the events of a session token, unless this region holds others in their place.
+    pub(crate) async fn seen(&self, token: bytes::Bytes) -> Result<Context, Status> {
+        let seen = session_token(token)?.context;
+        self.check_session(&seen).await.map_err(anabranch_proto::convert::refusal_status)?;
+        Ok(seen)
+    }
+
+    /// Waits until every shard holds its part of a session.
+    pub(crate) async fn await_session_in_all(
+        &self,
+        token: bytes::Bytes,
+    ) -> Result<Context, Status> {
+        let mut seen = Context::new();
+        for shard in self.shards().iter() {
+            seen = self.await_session(shard, token.clone(), 0).await?;
+        }
+        Ok(seen)
+    }
+
+    /// Returns how long to wait for a session, if the caller asks for so much.
+    pub(crate) fn session_wait_ms(&self, ms: u32) -> Duration {
+        self.session_wait(wire::duration(ms.into()))
+    }
+}
+
+/// Reads what a caller has seen. No bytes mean nothing.
+pub(crate) fn session_token(token: bytes::Bytes) -> Result<SessionToken, Status> {
+    Ok(wire::read_token(token).map_err(Failed::from)?)
+}
+
+/// Returns a token of what a caller has seen, and of all events of a target that a shard holds now.
+pub(crate) async fn token_of(shard: &Shard, target: Target, mut context: Context) -> bytes::Bytes {
+    context.merge(&covering(shard, vec![target]).await);
+    SessionToken { context }.encode()
 }

@@ -42,7 +42,7 @@ impl Numbered for v1::AppendManyRequest {
     }
     async fn append(self, api: &Api, pass: Arc<Pass>) -> Result<v1::AppendResponse, Status> {
         let call = Call::new(pass, wire::duration(self.within_ms.into()));
-        Ok(api.append(call, None, required("append", self.append)?).await?)
+        Ok(api.gateway.appends().append(call, required("append", self.append)?).await?)
     }
 }
 
@@ -55,8 +55,8 @@ impl Numbered for v1::OperateManyRequest {
         self.operate.as_mut()
     }
     async fn append(self, api: &Api, pass: Arc<Pass>) -> Result<v1::AppendResponse, Status> {
-        let within = wire::duration(self.within_ms.into());
-        api.operate_as(pass, within, required("operate", self.operate)?).await
+        let call = Call::new(pass, wire::duration(self.within_ms.into()));
+        api.gateway.aggregates().operate_shared(call, required("operate", self.operate)?).await
     }
 }
 
@@ -75,8 +75,8 @@ struct Many<T> {
 
 impl Api {
     pub(super) fn handle_many(&self, request: Request<Streaming<impl Numbered>>) -> Answers {
-        let pass = self.pass(request.extensions());
-        let over = self.clone().over().boxed();
+        let pass = self.gateway.pass_in(request.extensions());
+        let over = self.gateway.clone().ended().boxed();
         let api = self.clone();
         let working = FuturesUnordered::new();
         let retry = Retry::of(request.metadata());
@@ -94,7 +94,7 @@ impl Api {
         retry: Option<Retry>,
         mut asked: T,
     ) -> v1::AppendManyResponse {
-        let counted = Counted::begin(self.admission(), T::METHOD);
+        let counted = Counted::begin(self.gateway.admission(), T::METHOD);
         let number = asked.number();
         let admitted = retry.zip(asked.message()).map(|(retry, message)| retry.admit(message));
         let result = match admitted {

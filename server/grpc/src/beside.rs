@@ -3,6 +3,7 @@
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use anabranch_gateway::forward::within;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either};
 use http::{Request, Response};
@@ -10,24 +11,7 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
-use tonic::service::Routes;
 use tower::Service;
-
-use super::append::within;
-
-/// Services of another protocol. Their callers log in, and are counted, like ours.
-pub struct Beside {
-    /// The services.
-    pub routes: Routes,
-    /// Returns another status for a call with this path that has failed at once, or `None` to keep it.
-    pub reword: fn(&str, Status) -> Option<Status>,
-}
-
-impl Default for Beside {
-    fn default() -> Self {
-        Self { routes: Routes::default(), reword: |_, _| None }
-    }
-}
 
 /// Serves what `inner` serves, and lets the other protocol reword its errors.
 #[derive(Clone)]

@@ -7,23 +7,22 @@ use std::task::{Context, Poll};
 use anabranch_base::admission::Caller;
 use anabranch_base::env::Remote;
 use anabranch_core::Refusal;
-use anabranch_gateway::forward::{FORWARDED, HOPS, ON_BEHALF};
-use anabranch_gateway::{Credentials, Gateway, Pass, Taken};
-use anabranch_proto::convert::{LINEARIZABLE, refusal_status};
+use anabranch_gateway::entry::is_linearizable;
+use anabranch_gateway::forward::{FORWARDED, HOPS, ON_BEHALF, forwarded_for};
+use anabranch_gateway::{Credentials, Gateway, Pass};
+use anabranch_proto::convert::{LINEARIZABLE, REGION, invalid, refusal_status};
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, BoxStream};
-use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt};
+use futures_util::stream::{self};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use http::header::AUTHORIZATION;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyStream, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tower::Service;
 
-use super::elsewhere::METHODS;
-use super::linearizable::await_acknowledged;
-use super::{Api, retried};
+use super::retried;
 
 /// Beginnings of the paths that need no log-in. They tell nothing about the data.
 const PUBLIC: [&str; 2] = ["/grpc.health.", "/grpc.reflection."];
@@ -38,7 +37,7 @@ const SHARED: [&str; 2] =
 
 /// Serves what `inner` serves, to callers that are let in.
 #[derive(Clone)]
-pub struct Guarded<S> {
+pub(crate) struct Guarded<S> {
     pub(super) inner: S,
     pub(super) gateway: Gateway,
 }
@@ -65,7 +64,7 @@ where
         let is_retry = retried::is_retried_write(&request);
         let answer = async move {
             let path = request.uri().path();
-            if let Err(status) = super::withheld::check(&gateway, path).await {
+            if let Err(status) = gateway.check_serves(path).await {
                 return Ok(status.into_http());
             }
             if BEFORE_LOG_IN.contains(&request.uri().path()) && is_anonymous(&gateway, &request) {
@@ -75,9 +74,8 @@ where
                 Ok(pass) => pass,
                 Err(refusal) => return Ok(refusal_status(refusal).into_http()),
             };
-            if is_on(&request, LINEARIZABLE) {
-                let metadata = MetadataMap::from_headers(request.headers().clone());
-                if let Err(status) = await_acknowledged(&gateway, metadata).await {
+            if is_linearizable(request.headers()) {
+                if let Err(status) = await_acknowledged(&gateway, request.headers()).await {
                     return Ok(status.into_http());
                 }
                 // The node may have applied a change of the permissions meanwhile.
@@ -89,43 +87,24 @@ where
             if pass.permissions().is_none() || SHARED.contains(&request.uri().path()) {
                 return inner.call(request).await;
             }
-            let only_reads = METHODS.contains(&request.uri().path());
+            let uri = request.uri().clone();
             let request = request.map(|body| in_time(body, gateway.clone(), Arc::clone(&pass)));
             let answer = inner.call(request).await?;
-            // A read may have waited for events from after a revocation.
-            let still_allowed =
-                if only_reads { check_unchanged(&gateway, &mut pass) } else { Ok(()) };
+            let still_allowed = gateway.check_after(uri.path(), &mut pass);
             Ok(still_allowed.map_or_else(Status::into_http, |()| answer))
         };
         if is_retry { answer.map_ok(retried::answer_in_doubt).boxed() } else { answer.boxed() }
     }
 }
 
-/// Returns true if a header turns its option on. Generated clients send `false` for one that is off.
-fn is_on(request: &Request<Body>, header: &str) -> bool {
-    request
-        .headers()
-        .get(header)
-        .is_some_and(|value| !value.as_bytes().eq_ignore_ascii_case(b"false"))
-}
-
 /// Lets a request fail if the pass has changed by its end. Otherwise a caller could log in now, and send the request days later.
 fn in_time(body: Body, gateway: Gateway, mut pass: Arc<Pass>) -> Body {
-    let end = stream::once(async move { check_unchanged(&gateway, &mut pass).err().map(Err) });
+    let end = stream::once(async move { gateway.check_unchanged(&mut pass).err().map(Err) });
     Body::new(StreamBody::new(
         BodyStream::new(body)
             .take_while(|frame| ready(!frame.as_ref().is_ok_and(|frame| frame.is_trailers())))
             .chain(end.filter_map(ready)),
     ))
-}
-
-fn check_unchanged(gateway: &Gateway, pass: &mut Arc<Pass>) -> Result<(), Status> {
-    if gateway.renew(pass).map_err(refusal_status)? {
-        return Err(refusal_status(Refusal::no_leader(
-            "the permissions of the user have changed; call again",
-        )));
-    }
-    Ok(())
 }
 
 fn is_anonymous(gateway: &Gateway, request: &Request<Body>) -> bool {
@@ -151,27 +130,9 @@ async fn log_in(gateway: &Gateway, request: &mut Request<Body>) -> Result<Arc<Pa
     Ok(headers.get(ON_BEHALF).map_or(pass, for_user))
 }
 
-impl Api {
-    /// Sends answers until the caller's permissions change. The client then calls again from its cursor, and is checked anew.
-    ///
-    /// The pass is renewed after an answer is made. So no answer has an event from after a change that it was not checked for.
-    pub fn while_allowed<T>(
-        &self,
-        mut pass: Arc<Pass>,
-        quotas: Vec<Taken>,
-        answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
-    ) -> BoxStream<'static, Result<T, Status>> {
-        let gateway = self.gateway.clone();
-        let mut has_changed = false;
-        let checked = answers.map(move |answer| {
-            let _as_long_as_it_answers = &quotas;
-            has_changed |= gateway.renew(&mut pass).map_err(refusal_status)?;
-            if has_changed {
-                Err(Status::unavailable("the permissions of the user have changed; call again"))
-            } else {
-                answer
-            }
-        });
-        super::metered::one_by_one(checked).boxed()
+async fn await_acknowledged(gateway: &Gateway, headers: &HeaderMap) -> Result<(), Status> {
+    if headers.contains_key(REGION) {
+        return Err(invalid(LINEARIZABLE, &format!("cannot be combined with {REGION}"), 0, 0));
     }
+    gateway.await_acknowledged(forwarded_for(&MetadataMap::from_headers(headers.clone()))).await
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use anabranch_base::admission::Method;
 use anabranch_base::env::{Connection, GREETING_WITHIN};
+use anabranch_gateway::entry::CALL_BYTES;
+use anabranch_gateway::refusal::unreadable;
 use anabranch_gateway::{Call, Counted, Credentials, Pass, wire};
 use anabranch_proto::lane::{
     self, ANSWER, CANCEL, Call as _, FAILED, Head, NOT_TAKEN, PING, USED_FOR, Wire,
@@ -18,15 +20,13 @@ use anabranch_proto::v1::{AppendRequest, FetchRequest, OperateRequest, SettleReq
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use futures_util::{FutureExt, StreamExt};
 use http::HeaderValue;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::Status;
 
 use super::Api;
-use super::malformed::unreadable;
-use super::metered::CALL_BYTES;
 
 /// Time that a client has to take the last answers of a lane.
 const LAST_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ impl Api {
         let serving = async {
             let lane = tokio::select! {
                 biased;
-                over = self.clone().over() => return Err(io::Error::other(over)),
+                over = self.gateway.clone().ended() => return Err(io::Error::other(over)),
                 opened = timeout(GREETING_WITHIN, Lane::open(&self, connection)) => opened??,
             };
             lane.serve().await
@@ -87,7 +87,7 @@ impl<'a> Lane<'a> {
         let mut unsent = self.pass.account.count(0);
         // In a set, it is polled only once it is woken. It leaves the set when no more calls are taken.
         let mut open =
-            FuturesUnordered::from_iter([timeout(2 * USED_FOR, self.api.clone().over())]);
+            FuturesUnordered::from_iter([timeout(2 * USED_FOR, self.api.gateway.clone().ended())]);
         while !(open.is_empty() && self.working.is_empty()) {
             if unsent.bytes() != self.wire.backlog() {
                 unsent.set(self.wire.backlog());
@@ -113,13 +113,15 @@ impl<'a> Lane<'a> {
             PING => return self.wire.put(head.frame(&())),
             CANCEL => return drop(self.fetches.remove(&head.number)),
             AppendRequest::KIND if is_taken => {
-                let append = move |request| api.append(call, None, request).err_into();
+                let append = move |request| async move {
+                    Ok(api.gateway.appends().append(call, request).await?)
+                };
                 answer::<AppendRequest, _>(api, Method::APPEND, head, message, append).boxed()
             }
             OperateRequest::KIND if is_taken => {
                 let operate = move |request| async move {
                     let _held = call.pass.account.take(CALL_BYTES)?;
-                    api.operate_as(call.pass, call.within, request).await
+                    api.gateway.aggregates().operate_shared(call, request).await
                 };
                 answer::<OperateRequest, _>(api, Method::OPERATE, head, message, operate).boxed()
             }
@@ -129,10 +131,11 @@ impl<'a> Lane<'a> {
                 self.fetches.insert(head.number, cancel);
                 let fetch = move |request| async move {
                     let _held = call.pass.account.take(CALL_BYTES)?;
+                    let groups = api.gateway.groups();
                     tokio::select! {
                         biased;
                         _ = cancelled => Err(Status::cancelled("the client no longer waits")),
-                        fetched = api.handle_fetch(call.pass, request) => fetched,
+                        fetched = groups.fetch(call, request) => fetched,
                     }
                 };
                 answer::<FetchRequest, _>(api, Method::FETCH, head, message, fetch).boxed()
@@ -140,7 +143,7 @@ impl<'a> Lane<'a> {
             SettleRequest::KIND if is_taken => {
                 let settle = move |request| async move {
                     let _held = call.pass.account.take(CALL_BYTES)?;
-                    api.handle_settle(&call, request).await
+                    api.gateway.groups().settle(call, request).await
                 };
                 answer::<SettleRequest, _>(api, Method::SETTLE, head, message, settle).boxed()
             }
@@ -158,7 +161,7 @@ async fn answer<Q: lane::Call, F: Future<Output = Result<Q::Answer, Status>>>(
     message: Bytes,
     handle: impl FnOnce(Q) -> F,
 ) -> BytesMut {
-    let counted = Counted::begin(api.admission(), method);
+    let counted = Counted::begin(api.gateway.admission(), method);
     let result = match Q::decode(message) {
         Ok(request) => handle(request).await,
         Err(error) => Err(unreadable(&error.to_string())),

@@ -5,14 +5,12 @@
 //! ends a call with either code. So here both mean that the caller's request is wrong, and that nothing was
 //! done.
 
+use anabranch_gateway::refusal::{REQUEST, unreadable};
 use anabranch_proto::convert::invalid;
 use http::Response;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::util::MapResponseLayer;
-
-/// Name of the field in such a refusal. It stands for the whole message.
-const FIELD: &str = "request";
 
 /// Makes the layer that explains what is wrong with a request. Requests may have `bytes_max`.
 pub(super) fn in_our_words(
@@ -32,11 +30,6 @@ pub(super) fn in_words_of_ours(status: Status, bytes_max: usize) -> Status {
     refusal(&status, bytes_max).unwrap_or(status)
 }
 
-/// Refuses bytes that are not the message of their call.
-pub(super) fn unreadable(why: &str) -> Status {
-    invalid(FIELD, &format!("cannot be read: {why}"), 0, 0)
-}
-
 fn refusal(status: &Status, bytes_max: usize) -> Option<Status> {
     match status.code() {
         // KurrentDB's clients get this code for bad settings, with the name of an exception.
@@ -48,7 +41,7 @@ fn refusal(status: &Status, bytes_max: usize) -> Option<Status> {
                 number_after("limit is: ", status.message()).unwrap_or(bytes_max as u64);
             let has = found.map_or_else(|| "too many".to_owned(), |found| found.to_string());
             let problem = format!("has {has} bytes, at most {bytes_max} are allowed");
-            Some(invalid(FIELD, &problem, bytes_max, found.unwrap_or_default()))
+            Some(invalid(REQUEST, &problem, bytes_max, found.unwrap_or_default()))
         }
         _ => None,
     }

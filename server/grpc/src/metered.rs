@@ -4,14 +4,15 @@
 //! A call is refused before anything is done for it. Once something was done, the answer is sent, no matter
 //! how much the caller holds. Otherwise an append could be written and then refused.
 
-mod leaving;
-
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use anabranch_base::admission::{Admission, Caller, Held};
 use anabranch_base::env::Remote;
+use anabranch_base::grpc::encoded::HEAD_BYTES;
+use anabranch_base::grpc::leaving;
 use anabranch_gateway::Pass;
+use anabranch_gateway::entry::CALL_BYTES;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::{Request, Response};
@@ -19,14 +20,6 @@ use http_body_util::{BodyStream, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
-
-use super::encoded::HEAD_BYTES;
-
-pub use leaving::leaving;
-pub(super) use leaving::one_by_one;
-
-/// Number of bytes that an open call counts as, even if nothing is sent.
-pub(super) const CALL_BYTES: usize = 16 * 1024;
 
 /// Serves what `inner` serves, with an account for each caller.
 #[derive(Clone)]

@@ -4,15 +4,14 @@
 use std::time::Duration;
 
 use anabranch_core::planted::{self, Bug};
+use anabranch_gateway::forward::within;
+use anabranch_gateway::refusal::{short_ms, unknown};
 use anabranch_proto::convert::{refusal_of, refused};
 use anabranch_proto::v1;
 use anabranch_proto::v1::refusal::{Reason, Unknown};
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Status};
-
-use super::append::within;
-use super::refusal::{short_ms, unknown};
 
 /// Header of each attempt but the first.
 ///
@@ -52,7 +51,7 @@ macro_rules! keyed {
 
 keyed!(v1::AppendRequest => |it| it.producer.is_some() || it.events.iter().any(|one| !one.id.is_empty()));
 keyed!(v1::OperateRequest => |it| it.producer.is_some() || !it.id.is_empty());
-keyed!(v1::PrepareTransactionRequest, v1::ChangeGroupRequest, v1::ChangeAccessRequest => |it| !it.id.is_empty());
+keyed!(v1::ResolveRequest, v1::PrepareTransactionRequest, v1::ChangeGroupRequest, v1::ChangeAccessRequest => |it| !it.id.is_empty());
 
 /// Attempt of a call that is not the first.
 #[derive(Clone, Copy)]
@@ -84,8 +83,11 @@ impl Retry {
 }
 
 /// Does as [`Retry::admit`], if the request is a retry.
-pub(super) fn admit(request: &mut Request<impl Keyed>) -> Result<(), Status> {
-    Retry::of(request.metadata()).map_or(Ok(()), |retry| retry.admit(request.get_mut()))
+pub(super) fn keyed<T: Keyed>(mut request: Request<T>) -> Result<Request<T>, Status> {
+    if let Some(retry) = Retry::of(request.metadata()) {
+        retry.admit(request.get_mut())?;
+    }
+    Ok(request)
 }
 
 /// Returns true if the answer to this call needs [`answer_in_doubt`].

@@ -5,6 +5,10 @@ use std::io;
 use std::time::Duration;
 
 use anabranch_base::env::{Connection, Listener};
+use anabranch_base::grpc::Beside;
+use anabranch_base::grpc::encoded::with_bodies;
+use anabranch_gateway::Gateway;
+use anabranch_proto::convert::refusal_status;
 use anabranch_proto::keda::external_scaler_server::ExternalScalerServer;
 use anabranch_proto::lane::GREETING;
 use anabranch_proto::v1::access_server::AccessServer;
@@ -19,10 +23,8 @@ use anabranch_proto::v1::retention_server::RetentionServer;
 use anabranch_proto::v1::timers_server::TimersServer;
 use anabranch_proto::v1::transactions_server::TransactionsServer;
 use anabranch_proto::v1::workers_server::WorkersServer;
-use anabranch_shard::Shard;
-use futures_util::future::select_all;
+use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, StreamExt};
 use tokio_util::task::TaskTracker;
 use tonic::service::InterceptorLayer;
 use tonic::transport::Server;
@@ -31,12 +33,13 @@ use tonic_health::server::{HealthReporter, health_reporter};
 use tower::Layer;
 use tower::layer::layer_fn;
 
-use super::beside::{Beside, Reworded};
-use super::encoded::with_bodies;
+use super::beside::Reworded;
 use super::malformed::in_our_words;
 use super::measured::Measured;
 use super::metered::Metered;
-use super::{Api, Elsewhere, Guarded, reflection};
+use super::{Api, reflection};
+use crate::elsewhere::Elsewhere;
+use crate::guarded::Guarded;
 
 /// Largest number of bytes of a request's headers.
 const HEADER_BYTES_MAX: u32 = 32 * 1024;
@@ -46,8 +49,6 @@ const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_WITHIN: Duration = Duration::from_secs(10);
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// Time between two looks at the health, which can also change because nothing is heard.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Names that callers ask about health: the empty one for the server, and its services.
 const NAMES: [&str; 13] = [
     "",
@@ -65,17 +66,17 @@ const NAMES: [&str; 13] = [
     "anabranch.v1.Cluster",
 ];
 
-/// Serves `api` and the services `beside` it on `listener` until `stop` is done. Then it ends reads, and lets appends finish.
+/// Serves our services and those `beside` them on `listener` until `stop` is done. Then it ends reads, and lets appends finish.
 ///
 /// # Errors
 /// The listener failed. A connection that breaks does not end the others.
 pub async fn serve(
     listener: Box<dyn Listener>,
-    api: Api,
+    gateway: Gateway,
     beside: Beside,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), tonic::transport::Error> {
-    serve_until(listener, api, beside, &mut Box::pin(stop)).await
+    serve_until(listener, Api { gateway }, beside, &mut Box::pin(stop)).await
 }
 
 #[anabranch_base::boxed]
@@ -98,7 +99,9 @@ async fn serve_until(
         .max_encoding_message_size(usize::MAX);
     let classes = ClassesServer::new(api.clone());
     let asked = api.clone();
-    let of_members = InterceptorLayer::new(move |request| asked.check_member().map(|()| request));
+    let of_members = InterceptorLayer::new(move |request| {
+        asked.gateway.check_member().map(|()| request).map_err(refusal_status)
+    });
     let cluster = ClusterServer::new(api.clone());
     let (health, health_service) = health_reporter();
     let admission = api.gateway.admission().clone();
@@ -109,8 +112,8 @@ async fn serve_until(
     });
     let admission = api.gateway.admission().clone();
     let measured = layer_fn(move |inner| Measured { inner, admission: admission.clone() });
-    let of_regions = api.clone();
-    let elsewhere = layer_fn(move |inner| Elsewhere { inner, api: of_regions.clone() });
+    let of_regions = api.gateway.clone();
+    let elsewhere = layer_fn(move |inner| Elsewhere { inner, gateway: of_regions.clone() });
     let door = api.gateway.clone();
     let guarded = layer_fn(move |inner| Guarded { inner, gateway: door.clone() });
     let Beside { routes, reword } = beside;
@@ -154,7 +157,7 @@ async fn serve_until(
     tokio::select! {
         biased;
         served = serving => served,
-        () = report_health(&api, &health) => unreachable!("health is reported for ever"),
+        () = report_health(&api.gateway, &health) => unreachable!("health is reported for ever"),
     }
 }
 
@@ -190,56 +193,13 @@ fn without_lanes(
     connections.map(sort).buffer_unordered(usize::MAX).filter_map(ready).boxed()
 }
 
-/// Tells those who ask about health whether appends have a chance here, and reads show the present, for
-/// ever.
-async fn report_health(api: &Api, health: &HealthReporter) {
-    let shards: Vec<_> = api.gateway.shards().iter().cloned().collect();
-    let mut leaderships: Vec<_> = shards.iter().map(|s| s.raft().leadership()).collect();
-    let mut born: Vec<_> = shards.iter().map(|s| s.state().applied()).collect();
-    let mut said = None;
-    let mut said_expiry = None;
-    loop {
-        leaderships.iter_mut().for_each(|leadership| drop(leadership.borrow_and_update()));
-        born.iter_mut().for_each(|applied| drop(applied.borrow_and_update()));
-        let why_not = api.gateway.why_not_ready();
-        let all_born = shards.iter().all(Shard::is_born);
-        api.gateway.update_service();
-        let expiry = api.gateway.certificate_problem();
-        if let Some(problem) = expiry.as_ref().filter(|_| expiry != said_expiry) {
-            tracing::warn!("{problem}");
-        }
-        said_expiry = expiry;
-        if said.as_ref() != Some(&why_not) {
-            match &why_not {
-                None => tracing::info!("healthy"),
-                Some(why) => tracing::warn!(why, "not healthy"),
-            }
-            said = Some(why_not.clone());
-        }
-        let status = match why_not {
-            None => ServingStatus::Serving,
-            Some(_) => ServingStatus::NotServing,
-        };
+/// Tells those who ask about health whether appends have a chance here, and reads show the present. Never returns.
+async fn report_health(gateway: &Gateway, reporter: &HealthReporter) {
+    let report = |is_ready| async move {
+        let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
         for name in NAMES {
-            health.set_service_status(name, status).await;
+            reporter.set_service_status(name, status).await;
         }
-        // Batches are applied all the time; once every log has its genesis only leadership matters.
-        let mut changes: Vec<_> =
-            leaderships.iter_mut().map(|leadership| leadership.changed().boxed()).collect();
-        if !all_born {
-            changes.extend(born.iter_mut().map(|applied| applied.changed().boxed()));
-        }
-        let changed = tokio::select! {
-            biased;
-            (changed, _, _) = select_all(changes) => changed,
-            () = tokio::time::sleep(LOOK_EVERY) => Ok(()),
-        };
-        if changed.is_err() {
-            // The shard is gone: nothing changes any more, and the node is about to stop.
-            for name in NAMES {
-                health.set_service_status(name, ServingStatus::NotServing).await;
-            }
-            std::future::pending::<()>().await;
-        }
-    }
+    };
+    gateway.watch_health(report).await;
 }

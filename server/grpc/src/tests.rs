@@ -23,6 +23,8 @@ use std::time::Duration;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::{Limits, ProducerId, RegionName};
 use anabranch_gateway::appends::validate::{self, Checked};
+use anabranch_gateway::forward::within;
+use anabranch_gateway::refusal::of_read;
 use anabranch_gateway::{Failed, wire};
 use anabranch_gossip::LinkState;
 use anabranch_log::ReadError as LogReadError;
@@ -33,10 +35,6 @@ use anabranch_proto::v1::{self, expectation};
 use anabranch_views::read::ReadError;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
-
-use super::append::within;
-use super::refusal::of_read;
-use super::status::link_of;
 
 fn event(stream: &str) -> v1::NewEvent {
     let stream = stream.to_owned();
@@ -180,27 +178,5 @@ fn only_what_is_damaged_is_said_to_be_lost() {
         let status = of_read(ReadError::Store(StoreError::Log(error)));
         assert_eq!(status.code(), code, "{status:?}");
         assert!(status.message().contains(says), "{status:?}");
-    }
-}
-
-#[test]
-fn a_region_that_is_silent_while_the_order_waits_for_it_is_down_and_says_since_when() {
-    let relayed = || LinkState::Relayed { via: RegionName::new("asia").unwrap() };
-    let down = |error: &str| LinkState::Down { last_error: error.to_owned() };
-    let now = 1_709_251_260_000;
-    let minute = Duration::from_secs(60);
-    let since = |rest: &str| {
-        format!("not heard since 2024-03-01T00:00:00.000Z{rest} (docs/runbooks/region-silent.md)")
-    };
-    for (state, silent, is_waited_for, name, problem) in [
-        (LinkState::Direct, Duration::ZERO, true, "direct", String::new()),
-        (relayed(), minute, false, "relayed", String::new()),
-        (relayed(), Duration::from_secs(1), true, "relayed", String::new()),
-        (relayed(), minute, true, "down", since("; the global order waits for it")),
-        (down("timed out"), minute, false, "down", since("; timed out")),
-        (down(""), Duration::ZERO, false, "down", String::new()),
-    ] {
-        let shown = link_of(&state, silent, is_waited_for, now);
-        assert_eq!(shown, (name, problem), "{state:?}");
     }
 }

@@ -2,8 +2,8 @@
 
 use anabranch_base::hex::to_hex;
 use anabranch_core::aggregate::SELECTED_MAX;
-use anabranch_gateway::route::decoded;
-use anabranch_proto::{Message, v1};
+use anabranch_gateway::Gateway;
+use anabranch_proto::v1;
 use serde_json::json;
 
 use crate::body::{self, Field};
@@ -20,8 +20,11 @@ pub(crate) async fn define(mut call: Call) -> Answer {
         session_token: call.session_token.clone(),
         force: call.query.flag("force")?,
     };
-    let defined: v1::DefineResponse =
-        call.ask("/anabranch.v1.Aggregates/Define", request.encode_to_vec()).await?.read()?;
+    let defined = call
+        .ask("/anabranch.v1.Aggregates/Define", async |gateway, call| {
+            gateway.aggregates().define(call, request).await
+        })
+        .await?;
     Ok(show::json(
         &json!({ "repeated": defined.repeated, "session_token": to_hex(&defined.session_token) }),
     ))
@@ -31,21 +34,24 @@ fn top(call: &mut Call) -> Result<u32, Failure> {
     Ok(call.query.number("top", 1, SELECTED_MAX as u32)?.unwrap_or_default())
 }
 
-fn request(call: &mut Call) -> Result<Vec<u8>, Failure> {
-    let request = v1::GetAggregateRequest {
+fn request(call: &mut Call) -> Result<v1::GetAggregateRequest, Failure> {
+    Ok(v1::GetAggregateRequest {
         stream: call.name.clone(),
         r#final: call.query.flag("final")?,
         select: call.query.all("select"),
         top: top(call)?,
         deadline_ms: call.query.wait_ms()?,
         session_token: call.session_token.clone(),
-    };
-    Ok(request.encode_to_vec())
+    })
 }
 
 pub(crate) async fn get(mut call: Call) -> Answer {
     let request = request(&mut call)?;
-    let aggregate = call.ask("/anabranch.v1.Aggregates/Get", request).await?.read()?;
+    let aggregate = call
+        .ask("/anabranch.v1.Aggregates/Get", async |gateway, call| {
+            gateway.aggregates().get(call, request).await
+        })
+        .await?;
     Ok(show::json(&show::aggregate(&aggregate)))
 }
 
@@ -55,8 +61,8 @@ pub(crate) async fn follow(mut call: Call) -> Answer {
         call.session_token = seen;
     }
     let request = request(&mut call)?;
-    Ok(follow::send(call.open("/anabranch.v1.Aggregates/Watch", request).await?, |encoded| {
-        let aggregate: v1::Aggregate = decoded(encoded)?;
+    let watch = async |gateway: Gateway, call| gateway.aggregates().watch(call, request).await;
+    Ok(follow::send(call.open("/anabranch.v1.Aggregates/Watch", watch).await?, |aggregate| {
         Ok(format!(
             "id: {}\n{}",
             to_hex(&aggregate.session_token),
@@ -81,8 +87,11 @@ pub(crate) async fn list(mut call: Call) -> Answer {
         deadline_ms: call.query.wait_ms()?,
         session_token: call.session_token.clone(),
     };
-    let page: v1::QueryResponse =
-        call.ask("/anabranch.v1.Aggregates/Query", request.encode_to_vec()).await?.read()?;
+    let page = call
+        .ask("/anabranch.v1.Aggregates/Query", async |gateway, call| {
+            gateway.aggregates().query(call, request).await
+        })
+        .await?;
     let rest = json!({ "next": page.next, "session_token": to_hex(&page.session_token) });
     Ok(show::with_list(
         &rest,
@@ -100,8 +109,11 @@ pub(crate) async fn changes(mut call: Call) -> Answer {
         deadline_ms: call.query.wait_ms()?,
         session_token: call.session_token.clone(),
     };
-    let page: v1::ChangesResponse =
-        call.ask("/anabranch.v1.Aggregates/Changes", request.encode_to_vec()).await?.read()?;
+    let page = call
+        .ask("/anabranch.v1.Aggregates/Changes", async |gateway, call| {
+            gateway.aggregates().changes(call, request).await
+        })
+        .await?;
     let rest = json!({
         "cursor": to_hex(&page.cursor),
         "reset": page.reset,
@@ -145,7 +157,10 @@ pub(crate) async fn change(mut call: Call) -> Answer {
         expectations: options.expectations,
         ..v1::OperateRequest::default()
     };
-    let appended =
-        call.ask("/anabranch.v1.Aggregates/Operate", request.encode_to_vec()).await?.read()?;
+    let appended = call
+        .ask("/anabranch.v1.Aggregates/Operate", async |gateway, call| {
+            gateway.aggregates().operate(call, request).await
+        })
+        .await?;
     Ok(show::json(&show::appended(&appended)))
 }

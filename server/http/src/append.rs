@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use anabranch_core::Limits;
 use anabranch_core::limits::EVENT_TAGS;
 use anabranch_core::query::tag_key;
+use anabranch_gateway::Gateway;
 use anabranch_proto::convert::TRACEPARENT;
+use anabranch_proto::v1;
 use anabranch_proto::v1::append_request::Done;
 use anabranch_proto::v1::expectation::{Any, Exists, Expected, NoStream};
-use anabranch_proto::{Message, v1};
 use bytes::Bytes;
 use uuid::Uuid;
 use uuid::fmt::Hyphenated;
@@ -73,9 +74,8 @@ pub(crate) fn options(
 
 pub(crate) async fn send(mut call: Call, mut request: v1::AppendRequest) -> Answer {
     request.producer = apply_key(&call, &mut request.events)?;
-    let encoded = request.encode_to_vec();
-    drop(request);
-    let appended = call.ask("/anabranch.v1.Events/Append", encoded).await?.read()?;
+    let append = async |gateway: Gateway, call| Ok(gateway.appends().append(call, request).await?);
+    let appended = call.ask("/anabranch.v1.Events/Append", append).await?;
     Ok(show::json(&show::appended(&appended)))
 }
 

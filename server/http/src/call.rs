@@ -1,29 +1,30 @@
-//! A request that was let in, and its way to the node's own services.
+//! A request that was let in, and its way to the gateway.
 
 use std::sync::Arc;
 
-use anabranch_base::env::Remote;
-use anabranch_gateway::Pass;
-use anabranch_gateway::route::{Outgoing, Raw, decoded};
-use anabranch_proto::Message;
-use anabranch_proto::convert::{LINEARIZABLE, TRACEPARENT};
+use anabranch_base::admission::Held;
+use anabranch_base::traces::TraceParent;
+use anabranch_gateway::entry::is_linearizable;
+use anabranch_gateway::{self as gateway, Gateway, Pass};
+use anabranch_proto::convert::TRACEPARENT;
 use axum::extract::FromRequestParts;
-use axum::http::request::Parts;
-use axum::http::uri::PathAndQuery;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, request};
 use bytes::Bytes;
-use tonic::metadata::MetadataMap;
-use tonic::{Extensions, Request, Status, Streaming};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use tonic::Status;
 
 use crate::query::Query;
 use crate::{Failure, Node};
+
+/// Answer in many parts.
+pub(crate) type Parts<T> = BoxStream<'static, Result<T, Status>>;
 
 /// A request that was let in.
 #[derive(Clone)]
 pub(crate) struct Call {
     pub node: Arc<Node>,
     pub pass: Arc<Pass>,
-    pub remote: Remote,
     pub headers: HeaderMap,
     /// Stream, category or group in the path. Empty if it has none.
     pub name: String,
@@ -38,7 +39,7 @@ pub(crate) struct Call {
 impl FromRequestParts<()> for Call {
     type Rejection = StatusCode;
 
-    async fn from_request_parts(head: &mut Parts, (): &()) -> Result<Self, StatusCode> {
+    async fn from_request_parts(head: &mut request::Parts, (): &()) -> Result<Self, StatusCode> {
         head.extensions.remove().ok_or(StatusCode::UNAUTHORIZED)
     }
 }
@@ -64,52 +65,42 @@ impl Call {
         hasher
     }
 
-    /// Calls a method, and returns its encoded answers. Refuses first if a parameter was not used.
-    #[anabranch_base::boxed]
-    pub async fn open(
+    /// Lets `work` answer the request as a call to `method`. Refuses first if a parameter was not used.
+    pub async fn ask<T, F: Future<Output = Result<T, Status>>>(
         &mut self,
-        method: &'static str,
-        message: Vec<u8>,
-    ) -> Result<Streaming<Bytes>, Failure> {
+        method: &str,
+        work: impl FnOnce(Gateway, gateway::Call) -> F,
+    ) -> Result<T, Failure> {
+        Ok(self.serve(method, work).await?.0)
+    }
+
+    /// Does the same for an answer in many parts.
+    pub async fn open<T: 'static, F: Future<Output = Result<Parts<T>, Status>>>(
+        &mut self,
+        method: &str,
+        work: impl FnOnce(Gateway, gateway::Call) -> F,
+    ) -> Result<Parts<T>, Failure> {
+        let (parts, held) = self.serve(method, work).await?;
+        Ok(parts
+            .inspect(move |_| {
+                let _as_long_as_it_answers = &held;
+            })
+            .boxed())
+    }
+
+    async fn serve<T, F: Future<Output = Result<T, Status>>>(
+        &mut self,
+        method: &str,
+        work: impl FnOnce(Gateway, gateway::Call) -> F,
+    ) -> Result<(T, Held), Failure> {
         self.query.finish()?;
-        // From here on, the service counts the memory of the request.
+        // From here on, the gateway counts the memory of the request.
         self.body = Bytes::new();
-        let mut headers = HeaderMap::new();
-        for name in ["authorization", TRACEPARENT, LINEARIZABLE] {
-            if let Some(value) = self.headers.get(name) {
-                headers.insert(name, value.clone());
-            }
-        }
-        let mut extensions = Extensions::new();
-        extensions.insert(self.remote.clone());
-        let message = Outgoing::from(Bytes::from(message));
-        let request = Request::from_parts(MetadataMap::from_headers(headers), extensions, message);
-        let mut grpc = tonic::client::Grpc::new(self.node.services.clone())
-            .max_decoding_message_size(usize::MAX);
-        let Ok(()) = grpc.ready().await;
-        let answers = grpc.server_streaming(request, PathAndQuery::from_static(method), Raw).await;
-        Ok(answers.map_err(|status| self.failure(status))?.into_inner())
-    }
-
-    /// Calls a method that has one answer, and returns it encoded.
-    #[anabranch_base::boxed]
-    pub async fn ask(&mut self, method: &'static str, message: Vec<u8>) -> Result<Reply, Failure> {
-        let answer = self.open(method, message).await?.message().await;
-        let answer = answer
-            .and_then(|answer| answer.ok_or_else(|| Status::unavailable("there is no answer")));
-        answer.map(Reply).map_err(|status| self.failure(status))
-    }
-
-    fn failure(&self, status: Status) -> Failure {
-        if self.writes { Failure::of_write(status) } else { status.into() }
-    }
-}
-
-/// Encoded answer of a service.
-pub(crate) struct Reply(Bytes);
-
-impl Reply {
-    pub fn read<T: Message + Default>(self) -> Result<T, Status> {
-        decoded(self.0)
+        let trace =
+            self.headers.get(TRACEPARENT).and_then(|it| TraceParent::parse(it.to_str().ok()?));
+        let call = gateway::Call { trace, ..gateway::Call::new(Arc::clone(&self.pass), None) };
+        let served =
+            self.node.gateway.serve(method, call, is_linearizable(&self.headers), work).await;
+        served.map_err(if self.writes { Failure::of_write } else { Failure::from })
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anabranch_base::admission::{Evicted, Held};
 use anabranch_base::env::Remote;
+use anabranch_base::grpc::leaving;
 use anabranch_gateway::Credentials;
-use anabranch_grpc::leaving;
 use anabranch_proto::convert::refusal_status;
 use axum::RequestPartsExt;
 use axum::body::{Body, HttpBody};
@@ -113,7 +113,6 @@ async fn serve(
         writes: !head.method.is_safe(),
         node,
         pass,
-        remote,
         headers,
         query,
     };

@@ -6,19 +6,18 @@ use std::time::Duration;
 
 use anabranch_base::hex::to_hex;
 use anabranch_core::{Cursor, Dot, Seq};
-use anabranch_gateway::route::decoded;
+use anabranch_proto::v1;
 use anabranch_proto::v1::read_request::From;
 use anabranch_proto::v1::read_response::Frame;
-use anabranch_proto::{Message, v1};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use serde_json::json;
 use tokio::time::timeout;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
-use crate::call::Call;
+use crate::call::{Call, Parts};
 use crate::{Answer, Failure, query, read, show};
 
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
@@ -37,7 +36,7 @@ pub(crate) async fn events(mut call: Call) -> Answer {
     request.heartbeat_ms = call.query.number("heartbeat_ms", 100, 60_000)?.unwrap_or(HEARTBEAT_MS);
     // A browser connects again at the same address, so the header counts before the parameters.
     request.from = last_id(&call)?.map(From::Cursor).or(request.from);
-    Ok(send(call.open(read::READ, request.encode_to_vec()).await?, frame))
+    Ok(send(read::open(&mut call, request).await?, frame))
 }
 
 /// Returns the id of the last message that the caller has received.
@@ -47,9 +46,9 @@ pub(crate) fn last_id(call: &Call) -> Result<Option<Bytes>, Failure> {
 }
 
 /// Sends each answer of a call as `write` makes it. An error is the last message.
-pub(crate) fn send(
-    answers: Streaming<Bytes>,
-    write: fn(Bytes) -> Result<String, Status>,
+pub(crate) fn send<T: Send + 'static>(
+    answers: Parts<T>,
+    write: fn(T) -> Result<String, Status>,
 ) -> Response {
     let texts = stream::unfold(Some(answers), move |answers| async move {
         let mut answers = answers?;
@@ -80,8 +79,7 @@ pub(crate) fn data(json: &str) -> String {
     format!("data: {}\n\n", json.replace(['\r', '\n'], " "))
 }
 
-fn frame(encoded: Bytes) -> Result<String, Status> {
-    let response: v1::ReadResponse = decoded(encoded)?;
+fn frame(response: v1::ReadResponse) -> Result<String, Status> {
     let gap = Some(&response.gap).filter(|stream| !stream.is_empty());
     let gap =
         gap.map(|stream| format!("event: gap\n{}", data(&json!({ "stream": stream }).to_string())));

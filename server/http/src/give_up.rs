@@ -1,7 +1,7 @@
 //! Continuing without lost events.
 
 use anabranch_base::hex::to_hex;
-use anabranch_proto::{Message, v1};
+use anabranch_proto::v1;
 use serde_json::{Value, json};
 
 use crate::body::{self, Field};
@@ -15,8 +15,11 @@ pub(crate) async fn give_up(mut call: Call) -> Answer {
         cursor: body.or_default("cursor", Field::bytes)?,
         missing: body.or_default("missing", Field::flag)?,
     };
-    let rest: v1::GiveUpResponse =
-        call.ask("/anabranch.v1.Events/GiveUp", request.encode_to_vec()).await?.read()?;
+    let rest = call
+        .ask("/anabranch.v1.Events/GiveUp", async |gateway, _| {
+            gateway.reads().give_up(request).await
+        })
+        .await?;
     let mut answer = json!({
         "session_token": to_hex(&rest.session_token),
         "lost": Value::from_iter(rest.lost.iter().map(show::lost)),

@@ -5,17 +5,17 @@ use std::time::Duration;
 use anabranch_base::hex::to_hex;
 use anabranch_core::groups::HELD_MAX;
 use anabranch_core::limits::FILTER_ENTRIES;
+use anabranch_proto::v1;
 use anabranch_proto::v1::change_group_request::{Change, Delete};
 use anabranch_proto::v1::group_start::From;
 use anabranch_proto::v1::read_request::End;
 use anabranch_proto::v1::settlement::Outcome;
-use anabranch_proto::{Message, v1};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::body::{self, Field};
-use crate::call::{Call, Reply};
+use crate::call::Call;
 use crate::{Answer, Failure, query, show};
 
 /// Number of events of a fetch that names no limit.
@@ -61,7 +61,12 @@ pub(crate) async fn create(mut call: Call) -> Answer {
         count_losers: body.or_default("count_losers", Field::flag)?,
         session_token: call.session_token.clone(),
     };
-    changed(call.ask("/anabranch.v1.Groups/Create", request.encode_to_vec()).await?)
+    changed(
+        call.ask("/anabranch.v1.Groups/Create", async |gateway, call| {
+            gateway.groups().create(call, request).await
+        })
+        .await?,
+    )
 }
 
 pub(crate) async fn delete(mut call: Call) -> Answer {
@@ -72,11 +77,15 @@ pub(crate) async fn delete(mut call: Call) -> Answer {
         session_token: call.session_token.clone(),
         ..Default::default()
     };
-    changed(call.ask("/anabranch.v1.Groups/Change", request.encode_to_vec()).await?)
+    changed(
+        call.ask("/anabranch.v1.Groups/Change", async |gateway, call| {
+            gateway.groups().change(call, request).await
+        })
+        .await?,
+    )
 }
 
-fn changed(reply: Reply) -> Answer {
-    let changed: v1::GroupChanged = reply.read()?;
+fn changed(changed: v1::GroupChanged) -> Answer {
     Ok(show::json(
         &json!({ "repeated": changed.repeated, "session_token": to_hex(&changed.session_token) }),
     ))
@@ -89,8 +98,11 @@ pub(crate) async fn describe(mut call: Call) -> Answer {
         parked_limit: 1,
         session_token: call.session_token.clone(),
     };
-    let found: v1::DescribeGroupResponse =
-        call.ask("/anabranch.v1.Groups/Describe", request.encode_to_vec()).await?.read()?;
+    let found = call
+        .ask("/anabranch.v1.Groups/Describe", async |gateway, call| {
+            gateway.groups().describe(call, request).await
+        })
+        .await?;
     let summary = found.summary.unwrap_or_default();
     Ok(show::json(&json!({
         "home": summary.home,
@@ -129,8 +141,11 @@ pub(crate) async fn fetch(mut call: Call) -> Answer {
         // The time spares callers a counter that must outlive their restarts. A node whose clock is behind hands
         // out nothing for that long.
         request.number = call.node.gateway.clock().unix_ms();
-        let fetched: v1::FetchResponse =
-            call.ask("/anabranch.v1.Groups/Fetch", request.encode_to_vec()).await?.read()?;
+        let fetched = call
+            .ask("/anabranch.v1.Groups/Fetch", async |gateway, call| {
+                gateway.groups().fetch(call, request.clone()).await
+            })
+            .await?;
         let waits = !request.at_once && request.credits > 0 && began.elapsed() < WAIT_MIN;
         if !waits || !fetched.deliveries.is_empty() {
             break fetched;
@@ -167,8 +182,11 @@ pub(crate) async fn acknowledge(mut call: Call) -> Answer {
         settlements: receipts(body.required("receipts")?)?.into_iter().map(settlement).collect(),
         session_token: call.session_token.clone(),
     };
-    let settled: v1::SettleResponse =
-        call.ask("/anabranch.v1.Groups/Settle", request.encode_to_vec()).await?.read()?;
+    let settled = call
+        .ask("/anabranch.v1.Groups/Settle", async |gateway, call| {
+            gateway.groups().settle(call, request).await
+        })
+        .await?;
     let refused = settled
         .refused
         .iter()

@@ -27,7 +27,6 @@ pub use sites::is_own_name;
 use std::sync::Arc;
 
 use anabranch_gateway::Gateway;
-use anabranch_grpc::Services;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
@@ -43,7 +42,6 @@ const CONTRACT: &str = include_str!("../openapi.yaml");
 /// Parts of the node that all requests share.
 struct Node {
     gateway: Gateway,
-    services: Services,
     /// Origins whose pages may use the API.
     origins: Vec<String>,
 }

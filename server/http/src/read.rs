@@ -4,19 +4,18 @@ use std::time::Duration;
 
 use anabranch_base::hex::to_hex;
 use anabranch_core::{Cursor, ReadOrder};
-use anabranch_gateway::route::decoded;
-use anabranch_proto::Message;
+use anabranch_gateway::reads::Frames;
 use anabranch_proto::v1::query::Within;
 use anabranch_proto::v1::read_request::{All, End, From, Start, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::v1::{self, Direction, Order};
+use futures_util::TryStreamExt;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
 use crate::call::Call;
 use crate::{Answer, Failure, condition, show};
 
-pub(crate) const READ: &str = "/anabranch.v1.Events/Read";
 /// Size at which a page takes no further events.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
@@ -68,6 +67,13 @@ pub(crate) fn request(call: &mut Call) -> Result<v1::ReadRequest, Failure> {
     })
 }
 
+pub(crate) async fn open(call: &mut Call, request: v1::ReadRequest) -> Result<Frames, Failure> {
+    call.open("/anabranch.v1.Events/Read", async |gateway, call| {
+        gateway.reads().events(call, request).await
+    })
+    .await
+}
+
 pub(crate) async fn page(mut call: Call) -> Answer {
     let mut request = request(&mut call)?;
     let directions = [("forwards", Direction::Forwards), ("backwards", Direction::Backwards)];
@@ -80,7 +86,7 @@ pub(crate) async fn page(mut call: Call) -> Answer {
     }
     request.follow = !poll.is_zero();
     let poll_until = Instant::now() + poll;
-    let mut frames = call.open(READ, request.encode_to_vec()).await?;
+    let mut frames = open(&mut call, request.clone()).await?;
 
     // A read whose cursor covers nothing has no frame.
     let order =
@@ -95,12 +101,12 @@ pub(crate) async fn page(mut call: Call) -> Answer {
     // Once a poll has caught up, it only waits for its first events.
     while !is_full && (!is_caught_up || events.is_empty()) {
         let frame = if is_caught_up {
-            timeout_at(poll_until, frames.message()).await.unwrap_or(Ok(None))
+            timeout_at(poll_until, frames.try_next()).await.unwrap_or(Ok(None))
         } else {
-            frames.message().await
+            frames.try_next().await
         };
         let Some(frame) = frame.transpose() else { break };
-        let frame = match frame.map_err(Failure::from) {
+        let response = match frame.map_err(Failure::from) {
             // The events before a withheld one are a page. The next page has the refusal.
             Err(failure) if failure.body["error"] == "withheld" && !events.is_empty() => {
                 is_full = true;
@@ -108,7 +114,6 @@ pub(crate) async fn page(mut call: Call) -> Answer {
             }
             frame => frame?,
         };
-        let response: v1::ReadResponse = decoded(frame)?;
         token = response.session_token;
         gap = gap.max(response.gap);
         if !response.cursor.is_empty() {
@@ -144,8 +149,11 @@ pub(crate) async fn names(mut call: Call) -> Answer {
         deadline_ms: call.query.wait_ms()?,
         session_token: call.session_token.clone(),
     };
-    let page: v1::ListStreamsResponse =
-        call.ask("/anabranch.v1.Events/ListStreams", request.encode_to_vec()).await?.read()?;
+    let page = call
+        .ask("/anabranch.v1.Events/ListStreams", async |gateway, call| {
+            gateway.reads().list_streams(call, request).await
+        })
+        .await?;
     let streams: Value =
         page.streams.iter().map(|one| json!({ "name": one.name, "events": one.events })).collect();
     Ok(show::json(&json!({ "streams": streams, "next": page.next })))

@@ -1,11 +1,11 @@
 //! Residency rules.
 
 use anabranch_base::hex::to_hex;
-use anabranch_proto::{Message, v1};
+use anabranch_proto::v1;
 use serde_json::{Value, json};
 
 use crate::body::{self, Field};
-use crate::call::{Call, Reply};
+use crate::call::Call;
 use crate::{Answer, show};
 
 const REGIONS_MAX: usize = 128;
@@ -18,7 +18,12 @@ pub(crate) async fn set(mut call: Call) -> Answer {
         keep_existing: body.or_default("keep_existing", Field::flag)?,
         session_token: call.session_token.clone(),
     };
-    changed(call.ask("/anabranch.v1.Residency/Set", request.encode_to_vec()).await?)
+    changed(
+        call.ask("/anabranch.v1.Residency/Set", async |gateway, call| {
+            gateway.admin().set_residency(call, request).await
+        })
+        .await?,
+    )
 }
 
 pub(crate) async fn remove(mut call: Call) -> Answer {
@@ -26,18 +31,25 @@ pub(crate) async fn remove(mut call: Call) -> Answer {
         category: call.name.clone(),
         session_token: call.session_token.clone(),
     };
-    changed(call.ask("/anabranch.v1.Residency/Remove", request.encode_to_vec()).await?)
+    changed(
+        call.ask("/anabranch.v1.Residency/Remove", async |gateway, call| {
+            gateway.admin().remove_residency(call, request).await
+        })
+        .await?,
+    )
 }
 
-fn changed(reply: Reply) -> Answer {
-    let changed: v1::ResidencyChanged = reply.read()?;
+fn changed(changed: v1::ResidencyChanged) -> Answer {
     Ok(show::json(&json!({ "session_token": to_hex(&changed.session_token) })))
 }
 
 pub(crate) async fn list(mut call: Call) -> Answer {
     let request = v1::ListResidencyRequest { session_token: call.session_token.clone() };
-    let listed: v1::ListResidencyResponse =
-        call.ask("/anabranch.v1.Residency/List", request.encode_to_vec()).await?.read()?;
+    let listed = call
+        .ask("/anabranch.v1.Residency/List", async |gateway, call| {
+            gateway.admin().list_residency(call, request).await
+        })
+        .await?;
     let rules = listed.rules.iter().map(|rule| {
         json!({ "category": rule.category, "regions": rule.regions, "waits_for": rule.waits_for })
     });

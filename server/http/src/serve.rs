@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anabranch_base::admission::Caller;
 use anabranch_base::env::{Connection, Kept, Listener, Secured, connections};
-use anabranch_grpc::Api;
+use anabranch_gateway::Gateway;
 use axum::{Extension, Router};
 use futures_util::StreamExt;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -28,16 +28,11 @@ const IDLE: Duration = Duration::from_secs(75);
 #[anabranch_base::boxed]
 pub async fn serve(
     listener: Box<dyn Listener>,
-    api: Api,
+    gateway: Gateway,
     origins: Vec<String>,
     stop: CancellationToken,
 ) {
-    let gateway = api.gateway().clone();
-    let router = router(Arc::new(Node {
-        gateway: gateway.clone(),
-        services: api.metered_services(),
-        origins,
-    }));
+    let router = router(Arc::new(Node { gateway: gateway.clone(), origins }));
     let secured = gateway
         .tls()
         .map_or(Secured::No, |tls| Secured::ForHttp(tls.certificates.clone(), tls.callers));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anabranch_base::utc::utc;
 use anabranch_core::timer::{AFTER_KEY, AT_KEY, CANCEL_KEY, ID_KEY, TYPE_KEY};
-use anabranch_proto::{Message, v1};
+use anabranch_proto::v1;
 use serde_json::{Value, json};
 
 use crate::body::Field;
@@ -48,8 +48,11 @@ pub(crate) async fn list(mut call: Call) -> Answer {
         limit: call.query.limit()?,
         session_token: call.session_token.clone(),
     };
-    let listed: v1::ListTimersResponse =
-        call.ask("/anabranch.v1.Timers/List", request.encode_to_vec()).await?.read()?;
+    let listed = call
+        .ask("/anabranch.v1.Timers/List", async |gateway, call| {
+            gateway.reads().timers(call, request).await
+        })
+        .await?;
     let timers = listed.timers.iter().map(|timer| {
         let due = utc(timer.due_unix_ms);
         json!({ "stream": timer.stream, "id": timer.id, "type": timer.r#type, "due": due })

@@ -51,7 +51,7 @@ pub(super) fn refused(refusal: impl Into<Refusal>) -> Status {
 }
 
 pub(super) fn unreadable(error: StoreError) -> Status {
-    plain(anabranch_grpc::of_read(error.into()))
+    plain(anabranch_gateway::refusal::of_read(error.into()))
 }
 
 pub(super) fn keeps_changing() -> Status {

@@ -30,11 +30,11 @@ mod write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_base::grpc::Beside;
+use anabranch_base::grpc::encoded::with_bodies;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, ReadOrder};
-use anabranch_gateway::{Call, Gateway, Leader, Pass};
-use anabranch_grpc::encoded::with_bodies;
-use anabranch_grpc::{Api, Beside};
+use anabranch_gateway::{Call, Gateway, Leader};
 use anabranch_proto::kurrentdb::gossip_server::GossipServer;
 use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubscriptionsServer;
 use anabranch_proto::kurrentdb::projections_server::ProjectionsServer;
@@ -61,21 +61,25 @@ pub enum Port {
 /// The services of KurrentDB at one address. Clones share everything.
 #[derive(Clone)]
 pub struct KurrentDb {
-    api: Api,
+    gateway: Gateway,
     port: Port,
     hubs: subscriptions::Hubs,
     outlines: Arc<link::Outlines>,
 }
 
 impl KurrentDb {
-    /// Returns the services, to be served beside those of `api`.
-    pub fn beside(api: &Api, port: Port) -> Beside {
-        let all =
-            Self { api: api.clone(), port, hubs: Default::default(), outlines: Arc::default() };
-        if api.gateway().shards().count() > 1 {
+    /// Returns the services, to be served beside ours.
+    pub fn beside(gateway: &Gateway, port: Port) -> Beside {
+        let all = Self {
+            gateway: gateway.clone(),
+            port,
+            hubs: Default::default(),
+            outlines: Arc::default(),
+        };
+        if gateway.shards().count() > 1 {
             return Beside { reword: error::needs_one_shard, ..Beside::default() };
         }
-        let bytes_max = api.gateway().settings().limits.message_bytes();
+        let bytes_max = gateway.settings().limits.message_bytes();
         let streams = StreamsServer::new(all.clone()).max_decoding_message_size(bytes_max);
         let routes = Routes::new(with_bodies(streams))
             .add_service(
@@ -89,7 +93,7 @@ impl KurrentDb {
     }
 
     fn gateway(&self) -> &Gateway {
-        self.api.gateway()
+        &self.gateway
     }
 
     /// Returns the applied state. `$all` is one log, so this protocol needs a region with one shard.
@@ -106,7 +110,7 @@ impl KurrentDb {
         let header = request.metadata().get("requires-leader");
         let wants_leader =
             header.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
-        let call = self.api.call_of(request);
+        let call = self.gateway.call_of(request);
         self.gateway().check_member().map_err(error::refused)?;
         if wants_leader {
             self.check_leader().await?;
@@ -144,11 +148,4 @@ impl KurrentDb {
             )
         })
     }
-}
-
-/// Returns a request of this caller to one of the node's own services.
-fn on_behalf<T>(pass: &Arc<Pass>, message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.extensions_mut().insert(Arc::clone(pass));
-    request
 }

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use anabranch_base::admission::Account;
 use anabranch_base::env::blocking;
+use anabranch_base::grpc::encoded::Messages;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::event::category;
 use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED, settings_of};
 use anabranch_core::{Context, Cursor, Incarnation, ReadOrder};
-use anabranch_gateway::Pass;
 use anabranch_gateway::reads::reading::is_deleted_by_now;
-use anabranch_grpc::encoded::Messages;
-use anabranch_grpc::runs::Run;
+use anabranch_gateway::reads::runs::Run;
+use anabranch_gateway::{Call, Pass};
 use anabranch_proto::convert::read_order;
 use anabranch_proto::kurrentdb::read_request::Options;
 use anabranch_proto::kurrentdb::read_response::{Checkpoint, Content, Progress};
@@ -231,8 +231,12 @@ impl KurrentDb {
             Source::Category(_) => Some(read::Filter { with_settings: true, ..Default::default() }),
             Source::Type(_) | Source::Stream(_) => None,
         };
-        let frames =
-            self.api.handle_read(Arc::clone(&pass), None, request, coarse).await.map_err(plain)?;
+        let frames = self
+            .gateway
+            .reads()
+            .read(Call::new(Arc::clone(&pass), None), request, coarse)
+            .await
+            .map_err(plain)?;
         let uuids = Uuids::asked(options.uuids);
         let mark = match (begin, Source::of(&source)) {
             (Begin::Start | Begin::End, _) | (_, Source::Stream(_)) => self.mark()?,
@@ -283,8 +287,12 @@ impl KurrentDb {
         pass: &Arc<Pass>,
         request: v1::ReadRequest,
     ) -> Result<Frames, Status> {
-        let frames =
-            self.api.handle_read(Arc::clone(pass), None, request, None).await.map_err(plain)?;
+        let frames = self
+            .gateway
+            .reads()
+            .read(Call::new(Arc::clone(pass), None), request, None)
+            .await
+            .map_err(plain)?;
         Ok(frames.map_err(plain).boxed())
     }
 

@@ -1,11 +1,12 @@
 //! The service `Streams`.
 
 use anabranch_base::admission::Outcome;
+use anabranch_base::grpc::encoded::respond;
 use anabranch_core::sequencer::Expected;
-use anabranch_grpc::encoded::respond;
+use anabranch_proto::kurrentdb as wire;
+use anabranch_proto::kurrentdb::Empty;
 use anabranch_proto::kurrentdb::append_response::Wrong;
 use anabranch_proto::kurrentdb::streams_server::Streams;
-use anabranch_proto::kurrentdb::{self as wire, Empty};
 use futures_util::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use super::stopped::Stopped;
 use super::{Environment, shard_config};
 use crate::config::ValidConfig;
-use crate::grpc::{Salvaged, salvage};
+use crate::gateway::{Salvaged, salvage};
 use crate::keys::{KeyError, Keys};
 use crate::shard::saved_state;
 

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::metrics::Page;
 use super::process::Process;
 use crate::env::{Clock, RealStorage, Storage, blocking};
-use crate::grpc::Api;
+use crate::gateway::Gateway;
 use crate::raft::Identity;
 use crate::shard::{BackupCheck, Shard};
 use crate::views::read::groups::Lag;
@@ -44,7 +44,7 @@ pub struct ReadingParts {
     /// Its sessions with other regions.
     pub gossip: Gossip,
     /// Its interface for clients.
-    pub api: Api,
+    pub gateway: Gateway,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// Folder with all its data.
@@ -72,7 +72,7 @@ impl Readings {
         if self.0.stopping.is_cancelled() {
             return Some("the node is stopping".to_owned());
         }
-        self.0.api.gateway().why_not_ready()
+        self.0.gateway.why_not_ready()
     }
 
     /// Waits until the node begins to stop. Answers of the console that have no end of their own end then:
@@ -134,8 +134,8 @@ impl Debug for Readings {
 
 impl Collector for Readings {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
-        let admission = self.0.api.admission();
-        let gateway = self.0.api.gateway();
+        let admission = self.0.gateway.admission();
+        let gateway = &self.0.gateway;
         let shards = gateway.shards();
         let mut page = Page::default();
         page.build(env!("CARGO_PKG_VERSION"));
@@ -173,7 +173,7 @@ impl Collector for Readings {
 
 impl Readings {
     fn shard(&self, page: &mut Page, shard: &Shard) {
-        let status = self.0.api.status_of(shard);
+        let status = self.0.gateway.admin().status_of(shard);
         let leads = shard.raft().leadership().borrow().mine;
         let tally = shard.state().tally();
         page.commit_durations(tally);
@@ -239,7 +239,7 @@ impl Readings {
             .filter_map(|(name, group)| Some((name, Lag::of(state, group, LAG_STEPS).ok()?)))
             .collect();
         let lags = || lags.iter().map(|(name, lag)| ((*name).clone(), lag));
-        let kafka = self.0.api.gateway().kafka_groups().filter(|_| leads);
+        let kafka = self.0.gateway.kafka_groups().filter(|_| leads);
         let kafka = kafka.map(|kafka| kafka.at_home(GROUPS_SHOWN)).unwrap_or_default();
         let kafka = || kafka.iter().map(|one| (format!("{SHOWN_PREFIX}{}", one.group), one));
         let events = lags().map(|(name, lag)| (name, lag.events));
@@ -256,7 +256,7 @@ impl Readings {
         page.group_failing(
             groups.iter().map(|(name, group)| (name.clone(), group.failing().count() as u64)),
         );
-        let mut workers = self.0.api.gateway().reported_workers().unwrap_or_default();
+        let mut workers = self.0.gateway.reported_workers().unwrap_or_default();
         workers.dedup_by(|one, other| (one.kind, &one.name) == (other.kind, &other.name));
         workers.truncate(if shard.id() == ShardId(0) { GROUPS_SHOWN } else { 0 });
         page.workers(&workers);

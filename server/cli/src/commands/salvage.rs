@@ -8,7 +8,7 @@ use anabranch_core::event::category;
 use anabranch_procedures::partitions::Partitions;
 use anabranch_server::config::{Config, Overrides};
 use anabranch_server::env::blocking;
-use anabranch_server::grpc::Salvaged;
+use anabranch_server::gateway::Salvaged;
 use anabranch_server::node::{Environment, Salvager};
 use anyhow::{Result, ensure};
 

@@ -1,10 +1,18 @@
-//! Appending: check, admit, then sequence here or pass on.
+//! The way of an append, with its checks in their order.
+//!
+//! 1. The node that is called checks the limits, the caller's memory and its permissions (`admit`). Unless it leads, it
+//!    then [forwards](crate::forward) the append.
+//! 2. The leader charges the quotas, and makes the checks that need the log (`prepare_at_leader`).
+//! 3. It waits for its throttle, encrypts, and checks the permissions again (`sequence_here`).
+//! 4. The shard's sequencer decides about retries, expectations, homes and rights. If another region is the home, the append is
+//!    [carried](super::carry) there. If rights are short, other regions are [asked](super::rights) for some.
+//! 5. The node that was called waits until the change is [in force](super::in_force).
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::admission::Held;
+use anabranch_base::admission::{Account, Held};
 use anabranch_base::traces::{Span, TraceParent};
 use anabranch_core::class::is_of_classes;
 use anabranch_core::event::{Event, Spare};
@@ -28,7 +36,7 @@ use super::rights::may_ask;
 use super::validate::check;
 use super::{subjects, timers};
 use crate::reads::reading::covering;
-use crate::{AppendError, Failed, Gateway, Pass, seen_in};
+use crate::{AppendError, Call, Failed, Gateway, seen_in};
 
 /// Bytes that an append counts as while it waits for other regions.
 const WAITING_BYTES: usize = 4 * 1024;
@@ -97,56 +105,6 @@ impl SpareAppend {
     }
 }
 
-/// The call by which an append comes.
-#[derive(Clone)]
-pub struct Call {
-    /// The caller.
-    pub pass: Arc<Pass>,
-    /// True if the permission for this very append was checked before, here or by another node.
-    pub is_checked: bool,
-    /// Version of the access settings by which another node of the region has checked it.
-    pub checked_by_version: Option<u64>,
-    /// Time that the caller waits for an answer; `None` for the default.
-    pub within: Option<Duration>,
-    /// True if another node of the region has passed the append on. It is passed on once.
-    pub is_forwarded: bool,
-    /// True if the append is refused, not carried, if another region is its home.
-    pub stays_in_region: bool,
-    /// True if an earlier append of the same request is written. Quotas of events and bytes count this one, but do not refuse it.
-    pub is_continuation: bool,
-    /// Number of regions that the append was carried to before.
-    pub hops: u32,
-    /// Shard that the store has chosen for the append, here or on another node.
-    pub shard: Option<ShardId>,
-}
-
-impl Call {
-    /// Describes a call that comes from outside of the cluster.
-    pub fn new(pass: Arc<Pass>, within: Option<Duration>) -> Self {
-        Self {
-            pass,
-            is_checked: false,
-            checked_by_version: None,
-            within,
-            is_forwarded: false,
-            stays_in_region: false,
-            is_continuation: false,
-            hops: 0,
-            shard: None,
-        }
-    }
-
-    /// Marks the permission as checked.
-    pub fn checked(self) -> Self {
-        Self { is_checked: true, ..self }
-    }
-
-    /// Chooses the shard. Only the store's own streams need that.
-    pub fn to(self, shard: &Shard) -> Self {
-        Self { shard: Some(shard.id()), ..self }
-    }
-}
-
 /// An append that was acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
@@ -195,7 +153,7 @@ impl Gateway {
             let appended = match to {
                 Destination::One(shard) => self.admit(shard, call, append, span.as_ref()).await?,
                 Destination::Every => {
-                    Box::pin(self.append_rule(call, append, span.as_ref())).await?
+                    Box::pin(self.append_to_every_shard(call, append, span.as_ref())).await?
                 }
             };
             if let Some(confirmation) = confirmation
@@ -215,7 +173,7 @@ impl Gateway {
     }
 
     /// Appends a change of a rule to each shard. The first shard checks the expectations, and gives the answer.
-    async fn append_rule(
+    async fn append_to_every_shard(
         &self,
         call: Call,
         mut append: Append,
@@ -319,18 +277,7 @@ impl Gateway {
         let Admitted { began, deadline, call, .. } = admitted;
         let account = &call.pass.account;
         let hops = call.hops;
-        if let Some(condition) = &mut append.submission.condition {
-            append.seen.merge(
-                &Box::pin(super::condition::needed_by(self, shard, condition, deadline)).await?,
-            );
-        }
-        self.await_seen(&append, deadline).await?;
-        check_holders(shard, &append)?;
-        self.check_schemas(shard, account, &mut append.submission).await?;
-        self.check_receipts(shard, account, &append.submission.request.events).await?;
-        self.decide_topics(shard, &mut append, deadline).await?;
-        super::counters::mark(shard, &mut append.submission.request.events).await?;
-        timers::cancel_with_deletions(shard, account, &mut append.submission.request.events).await;
+        self.prepare_at_leader(shard, account, &mut append, deadline).await?;
         let owned = self.own_new_group(shard, &mut append.submission, deadline).await?;
         let mut asked = Vec::new();
         let awaits_sessions = || {
@@ -390,6 +337,29 @@ impl Gateway {
                 (error, _) => return Err(timers::explain(shard, account, error).await.into()),
             }
         }
+    }
+
+    /// Makes the checks that need the log, and adds the marks and records that the events cause.
+    async fn prepare_at_leader(
+        &self,
+        shard: &Shard,
+        account: &Arc<Account>,
+        append: &mut Append,
+        deadline: Instant,
+    ) -> Result<(), Failed> {
+        if let Some(condition) = &mut append.submission.condition {
+            append.seen.merge(
+                &Box::pin(super::condition::needed_by(self, shard, condition, deadline)).await?,
+            );
+        }
+        self.await_seen(append, deadline).await?;
+        check_holders(shard, append)?;
+        self.check_schemas(shard, account, &mut append.submission).await?;
+        self.check_receipts(shard, account, &append.submission.request.events).await?;
+        self.decide_topics(shard, append, deadline).await?;
+        super::counters::mark(shard, &mut append.submission.request.events).await?;
+        timers::cancel_with_deletions(shard, account, &mut append.submission.request.events).await;
+        Ok(())
     }
 
     /// Waits until this region holds what the caller has seen.

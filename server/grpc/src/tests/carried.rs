@@ -11,6 +11,7 @@ use anabranch_core::event::{Event, ProducerTag};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{EventId, NodeId, ProducerId, Refusal, RegionName, SessionToken};
 use anabranch_gateway::appends::carry::HOPS_MAX;
+use anabranch_gateway::elsewhere::answer_call;
 use anabranch_gateway::forward::{hops, set_hops};
 use anabranch_gateway::{Append, AppendError, Call, Settings, wire};
 use anabranch_gossip::{
@@ -27,7 +28,6 @@ use tonic::{Code, Status};
 
 use super::cluster::{Cluster, SHARD, SOON};
 use super::{append_of, event, expect, reason};
-use crate::answer_call;
 
 pub(super) const NAMES: [&str; 3] = ["asia", "eu", "us"];
 pub(super) const ASIA: usize = 0;

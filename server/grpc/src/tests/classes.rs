@@ -5,6 +5,7 @@ use anabranch_core::{RegionName, SessionToken};
 use anabranch_gateway::forward::passed_on;
 use anabranch_proto::v1;
 use anabranch_proto::v1::classes_server::Classes;
+use anabranch_proto::v1::events_server::Events;
 use anabranch_proto::v1::expectation::{Expected, NoStream};
 use anabranch_proto::v1::hand_over_request::What;
 use anabranch_proto::v1::refusal::Reason;
@@ -77,7 +78,7 @@ impl World {
             regional_checks: true,
             ..append_of(vec![event(stream)])
         };
-        let appended = self.class_api(nth).handle_append(Request::new(message)).await?;
+        let appended = Events::append(self.class_api(nth), Request::new(message)).await?;
         Ok(appended.into_inner().first.unwrap().origin.unwrap().region)
     }
 

@@ -178,10 +178,10 @@ impl Cluster {
             traces: Default::default(),
             seeds: Arc::new(anabranch_base::env::OsSeeds),
         };
-        let served = Api::new(Gateway::new(parts));
+        let served = Api { gateway: Gateway::new(parts) };
         self.apis.push(served.clone());
         self.tasks.spawn(async move {
-            serve(api, served, Default::default(), std::future::pending()).await.unwrap()
+            serve(api, served.gateway, Default::default(), std::future::pending()).await.unwrap()
         });
         self.shards.push(shard);
         self.gossip.push(publish);

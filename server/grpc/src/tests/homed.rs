@@ -7,6 +7,7 @@ use anabranch_gateway::appends::carry::{Counts, HOPS_MAX};
 use anabranch_gateway::forward::set_hops;
 use anabranch_proto::carried::{CarriedAppend, read_appended};
 use anabranch_proto::v1;
+use anabranch_proto::v1::events_server::Events;
 use anabranch_proto::v1::expectation::{Expected, NoStream};
 use anabranch_proto::v1::refusal::Reason;
 use tokio::time::{Duration, Instant, sleep};
@@ -26,7 +27,7 @@ impl World {
         message: v1::AppendRequest,
     ) -> Result<v1::AppendResponse, Status> {
         let request = Request::new(message);
-        self.regions[nth].apis[0].handle_append(request).await.map(tonic::Response::into_inner)
+        Events::append(&self.regions[nth].apis[0], request).await.map(tonic::Response::into_inner)
     }
 
     /// Makes the streams `bed-…` homed, and waits until the home knows that everybody knows.
@@ -90,7 +91,10 @@ impl World {
 
     fn carried(&self, nth: usize, other: usize) -> Counts {
         let cluster = &self.regions[nth];
-        let status = cluster.apis[cluster.leader()].status_of(&cluster.shards[cluster.leader()]);
+        let status = cluster.apis[cluster.leader()]
+            .gateway
+            .admin()
+            .status_of(&cluster.shards[cluster.leader()]);
         let status = status.regions.into_iter().find(|status| status.region == NAMES[other]);
         let status = status.expect("it is a member");
         let to = status.carried_to;
@@ -334,7 +338,7 @@ async fn whoever_was_sent_to_two_regions_is_told_who_is_home_and_sent_no_further
     world.declare(US).await;
     let mut far = Request::new(append_of(vec![event("bed-1")]));
     set_hops(far.metadata_mut(), HOPS_MAX);
-    let refused = world.regions[EU].apis[0].handle_append(far).await.unwrap_err();
+    let refused = Events::append(&world.regions[EU].apis[0], far).await.unwrap_err();
     let Reason::NotHome(home) = reason(&refused) else { panic!("{refused:?}") };
     assert_eq!((home.home.as_str(), home.epoch), ("us", 1));
     assert_eq!(world.carried(EU, US), Counts::default());

@@ -83,7 +83,7 @@ async fn a_lane_appends_fetches_and_settles_and_each_call_is_counted() {
         SettleRequest { group: GROUP.to_owned(), settlements: vec![done], ..Default::default() };
     assert_eq!(lane.call(settle.clone()).await.refused.len(), 0);
     assert_eq!(lane.call(settle).await.refused.len(), 1);
-    let calls = cluster.apis[0].admission().calls().all();
+    let calls = cluster.apis[0].gateway.admission().calls().all();
     let done = calls.filter(|(_, to, all)| *to == admission::Outcome::Ok && all.total() > 0);
     let done: Vec<_> = done.map(|(method, _, all)| (method.name(), all.total())).collect();
     assert_eq!(done, [("Append", 2), ("Fetch", 1), ("Settle", 2), ("Create", 1)]);

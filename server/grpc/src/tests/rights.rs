@@ -9,6 +9,7 @@ use anabranch_proto::internal::AskRights;
 use anabranch_proto::v1;
 use anabranch_proto::v1::aggregates_server::Aggregates;
 use anabranch_proto::v1::classes_server::Classes;
+use anabranch_proto::v1::events_server::Events;
 use anabranch_proto::v1::refusal::{Reason, RightsShort};
 use serde_json::{Value as Json, json};
 use tokio::time::{Duration, Instant, sleep};
@@ -50,7 +51,7 @@ impl World {
         message: v1::AppendRequest,
     ) -> Result<v1::AppendResponse, Status> {
         let request = Request::new(message);
-        self.regions[nth].apis[0].handle_append(request).await.map(Response::into_inner)
+        Events::append(&self.regions[nth].apis[0], request).await.map(Response::into_inner)
     }
 
     async fn spend(&self, nth: usize, amount: u64) -> Result<v1::AppendResponse, Status> {

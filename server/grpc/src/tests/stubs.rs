@@ -193,7 +193,7 @@ async fn an_operation_in_one_call_has_the_results_of_two() {
         client.aggregate(stream).operate([Operation::increment(field, 1)])
     };
     let prepares = || {
-        let calls = cluster.apis[0].admission().calls().all();
+        let calls = cluster.apis[0].gateway.admission().calls().all();
         let of_prepare = calls.filter(|(method, _, _)| method.name().ends_with("Prepare"));
         of_prepare.map(|(_, _, durations)| durations.total()).sum::<u64>()
     };

@@ -1,10 +1,10 @@
 //! Events of `$all` that are sent straight from their stored bytes.
 
+use anabranch_base::grpc::encoded::Messages;
 use anabranch_core::residency::WITHHELD;
 use anabranch_core::subject::FORGOTTEN;
 use anabranch_core::{Dot, EventId, EventRef};
-use anabranch_grpc::encoded::Messages;
-use anabranch_grpc::runs::{InRun, Run};
+use anabranch_gateway::reads::runs::{InRun, Run};
 use bytes::Bytes;
 
 use crate::event::{CONTENT_TYPE, CREATED, Facts, LINK, TYPE, Uuids, created, type_of};

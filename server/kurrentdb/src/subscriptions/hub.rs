@@ -9,9 +9,8 @@ use std::time::Duration;
 use anabranch_base::admission::Account;
 use anabranch_core::groups::{HELD_MAX, Outcome};
 use anabranch_core::refusal::Withheld;
-use anabranch_gateway::Pass;
+use anabranch_gateway::{Call, Pass};
 use anabranch_proto::kurrentdb::consume_request::Action;
-use anabranch_proto::v1::groups_server::Groups;
 use anabranch_proto::v1::settlement::Outcome as Settled;
 use anabranch_proto::{Message, kurrentdb as wire, v1};
 use bytes::Bytes;
@@ -31,7 +30,7 @@ use crate::event::{LINK, dot_in, id_in, id_of};
 use crate::filter::{Filter, Source};
 use crate::read::sift;
 use crate::show::link_id;
-use crate::{KurrentDb, on_behalf, withheld};
+use crate::{KurrentDb, withheld};
 
 /// Longest time without a word to the consumer group.
 const HEARD_EVERY: Duration = Duration::from_secs(1);
@@ -347,7 +346,7 @@ impl Member {
             settlements,
             session_token: Bytes::new(),
         };
-        Groups::settle(&self.door.api, on_behalf(&self.pass, request)).await?;
+        self.door.gateway.groups().settle(Call::new(Arc::clone(&self.pass), None), request).await?;
         self.hub.change(|state| state.share.on_durable(count));
         Ok(())
     }
@@ -406,7 +405,13 @@ impl Member {
             at_once: credits == 0,
             ..Default::default()
         };
-        Ok(self.door.api.fetch_with_placeholders(Arc::clone(&self.pass), request).await?.deliveries)
+        Ok(self
+            .door
+            .gateway
+            .groups()
+            .fetch_with_placeholders(Arc::clone(&self.pass), request)
+            .await?
+            .deliveries)
     }
 
     /// Returns true if the last failed attempt of an event ended with its connection.

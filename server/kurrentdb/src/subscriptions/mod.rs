@@ -240,7 +240,7 @@ impl PersistentSubscriptions for KurrentDb {
             stream::iter([Ok(wire::ConsumeResponse { event: None, confirmation })]).chain(events);
         let reworded =
             |status: Status| if status.details().is_empty() { status } else { plain(status) };
-        Ok(Response::new(self.api.while_allowed(pass, quotas, all).map_err(reworded).boxed()))
+        Ok(Response::new(self.gateway.while_allowed(pass, quotas, all).map_err(reworded).boxed()))
     }
 }
 
@@ -323,7 +323,7 @@ impl KurrentDb {
         group: &str,
     ) -> Result<(String, Group), Status> {
         let name = group_name(source, group);
-        self.api.await_group(self.gateway().shards().first(), &name).await?;
+        self.gateway.groups().await_group(self.gateway().shards().first(), &name).await?;
         let found = self.state().region(|region| region.groups().named(&name).ok().cloned());
         let found = found
             .filter(|found| {
