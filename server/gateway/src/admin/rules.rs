@@ -1,5 +1,5 @@
 //! Changes a rule in every shard, one after the other. That is not atomic, so each step first looks if it is done.
-//! If a change stops half-way, the leaders complete it (`shard/rules.rs`).
+//! If a change stops half-way, the leaders complete it (`shard/lead/rules.rs`).
 
 use std::time::Duration;
 
