@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::Context;
+use anabranch_proto::convert::Role;
 use anabranch_proto::v1::StatusResponse;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -98,7 +99,7 @@ fn is_healthy(status: StatusResponse, seen: &Context) -> bool {
 /// Returns true if a region accepts appends, and follows the global order.
 pub(crate) fn is_writing(status: &StatusResponse) -> bool {
     let own = status.regions.iter().find(|region| region.region == status.region);
-    status.leader != 0 && own.is_some_and(|own| own.part == "member" && !own.held)
+    status.leader != 0 && own.is_some_and(|own| own.is(Role::Member) && !own.held)
 }
 
 #[cfg(test)]

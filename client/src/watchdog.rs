@@ -7,6 +7,7 @@ use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_proto::convert::Role;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, select_ok};
 use parking_lot::Mutex;
@@ -95,7 +96,7 @@ impl Client {
             return false;
         };
         let is_link_broken = status.regions.iter().any(|other| {
-            other.region != status.region && other.part != "sealed" && other.link != "direct"
+            other.region != status.region && !other.is(Role::Removed) && other.link != "direct"
         });
         // A disk that hangs shows in no status, so a region with all its links is not excused for ever.
         is_writing(&status) && (is_link_broken || failing < LINK_DOWN_WITHIN)

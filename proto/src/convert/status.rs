@@ -23,6 +23,41 @@ pub async fn status_of_all<E, F: Future<Output = Result<StatusResponse, E>>>(
     Ok(all)
 }
 
+/// Part that a region has in its installation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// It is invited, or has begun anew, and has not joined yet.
+    Learner,
+    /// It is a member that accepts appends.
+    Member,
+    /// It is a member that only serves reads.
+    Standby,
+    /// The other regions do not wait for it.
+    Suspended,
+    /// The other regions continue without it.
+    Removed,
+}
+
+impl Role {
+    /// Returns the word for it in the field `part` of a status.
+    pub fn on_wire(self) -> &'static str {
+        match self {
+            Self::Learner => "guest",
+            Self::Member => "member",
+            Self::Standby => "standby",
+            Self::Suspended => "parked",
+            Self::Removed => "sealed",
+        }
+    }
+}
+
+impl crate::v1::RegionStatus {
+    /// Returns true if the region has this role.
+    pub fn is(&self, role: Role) -> bool {
+        self.part == role.on_wire()
+    }
+}
+
 impl crate::v1::NodeStatus {
     /// Returns the release of the node for people, if it was heard.
     pub fn release(&self) -> Option<&str> {

@@ -9,21 +9,22 @@ use std::fmt;
 
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{ChangeRegionRequest, StatusResponse};
-use anabranch_proto::convert::whole_status;
+use anabranch_proto::convert::{Role, whole_status};
 use anabranch_server::config::{Backup, Config};
 use anabranch_server::env::Storage;
 use anabranch_server::node::Scope;
 use anyhow::{Context, Result, bail, ensure};
 
 use self::places::{Obstacle, Places};
-pub use self::places::{take_over, take_over_archive};
 use self::progress::Reached;
-pub(crate) use self::progress::forget;
 use crate::errors::WrongUsage;
 use crate::move_back;
 use crate::region::{Region, all, find};
 use crate::steps::{ATTEMPT, Nodes, Planned, Progress, Steps, Task};
 use crate::verify::{self, Report};
+
+pub use self::places::{take_over, take_over_archive};
+pub(crate) use self::progress::forget;
 
 const NOTE_PROGRESS: &str = "note the progress in the data directory";
 
@@ -205,7 +206,7 @@ impl<'a> Plan<'a> {
 
     async fn tell_what_is_left(&self, steps: &Steps<'_>) -> Result<()> {
         let status = steps.until(async || self.status().await).await?;
-        for removed in all(&status).filter(|other| other.part == "sealed") {
+        for removed in all(&status).filter(|other| other.is(Role::Removed)) {
             (steps.tell)(Progress::Note(&format!("{} stays removed", removed.region)));
         }
         for step in &self.steps {
@@ -284,7 +285,7 @@ impl<'a> Plan<'a> {
         for status in self.region.statuses().await? {
             let own = find(&status, &status.region).context("the region has no log yet")?;
             ensure!(
-                matches!(&*own.part, "member" | "standby"),
+                own.is(Role::Member) || own.is(Role::Standby),
                 "{} is not a member yet",
                 own.region
             );
@@ -298,7 +299,7 @@ impl<'a> Plan<'a> {
         let status = self.status().await?;
         // Only the home of a category can take rights over, so all homes come first.
         for take_rights in [false, true] {
-            for removed in all(&status).filter(|other| other.part == "sealed") {
+            for removed in all(&status).filter(|other| other.is(Role::Removed)) {
                 self.change(&removed.region, Goal::Seal, take_rights).await?;
             }
         }

@@ -10,7 +10,7 @@ use anabranch_client::{
 };
 use anabranch_core::kafka::{GROUP_PREFIX, TRANSACTION_PREFIX, WHOLE_EVERY};
 use anabranch_core::{Seq, SessionToken};
-use anabranch_proto::convert::required;
+use anabranch_proto::convert::{Role, required};
 use anabranch_server::kafka::recovery::LostCommits;
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::time::{Instant, sleep};
@@ -65,13 +65,13 @@ pub async fn run(
     );
     ensure!(
         find(&here, &region)
-            .is_some_and(|known| known.part == "sealed" || known.incarnation != there.incarnation),
+            .is_some_and(|known| known.is(Role::Removed) || known.incarnation != there.incarnation),
         "{} knows of no removal of {region}; remove it first, or ask the region that has removed it",
         here.region
     );
     let there = await_whole_log(sealed, &region).await?;
     // A region that lacks purged events cannot import its removal, and becomes a guest instead.
-    if find(&there, &region).is_some_and(|own| !matches!(&*own.part, "sealed" | "guest")) {
+    if find(&there, &region).is_some_and(|own| !own.is(Role::Removed) && !own.is(Role::Learner)) {
         tell(Step::Warning(format!(
             "{region} has not heard that it is removed, so it may still accept appends. Keep its clients away, or \
              let it reach a member and run this again"
@@ -149,7 +149,7 @@ async fn find_tail(
         let region = origin.region.as_str();
         ensure!(
             former.iter().any(|last| last.origin == *origin)
-                || find(here, region).is_some_and(|known| known.part == "sealed"),
+                || find(here, region).is_some_and(|known| known.is(Role::Removed)),
             "{origin} has forked, and is not removed; run `anabranch regions remove {region}` first"
         );
         tell(Step::Forked { origin: origin.clone(), common });

@@ -5,15 +5,14 @@
 use anabranch_client::Client;
 use anabranch_client::wire::ChangeRegionRequest;
 use anabranch_client::wire::change_region_request::Goal;
-use anabranch_proto::convert::whole_status;
+use anabranch_proto::convert::{Role, whole_status};
 use anyhow::{Context, Result, ensure};
 
-use crate::holds;
-use crate::move_back;
 use crate::recover::{self, Recovered};
 use crate::region::{Region, find};
 use crate::steps::{ATTEMPT, Nodes, Planned, Progress, Steps, Task};
 use crate::verify::{self, Report};
+use crate::{holds, move_back};
 
 /// Removal, recovery and rebuild of one region.
 pub struct Plan<'a> {
@@ -86,10 +85,9 @@ impl Plan<'_> {
     async fn remove(&self) -> Result<bool> {
         let name = &self.change.region;
         let shards = self.kept.statuses().await?;
-        let has_part = |part: &str| {
-            shards.iter().any(|shard| find(shard, name).is_some_and(|it| it.part == part))
-        };
-        let (is_joining, is_removed) = (has_part("guest"), has_part("sealed"));
+        let has_role =
+            |role: Role| shards.iter().any(|shard| find(shard, name).is_some_and(|it| it.is(role)));
+        let (is_joining, is_removed) = (has_role(Role::Learner), has_role(Role::Removed));
         let status = whole_status(shards);
         let known = find(&status, name)
             .with_context(|| format!("{name} is not a region of this installation"))?;

@@ -6,14 +6,15 @@ use anabranch_client::Client;
 use anabranch_core::kafka::kind::{declaration, declaring_stream};
 use anabranch_core::kafka::{Move, PARTITIONS_MAX, Shape, category_of, is_id, topic_stream};
 use anabranch_core::topic::{MIN_REGIONS, Topic};
+use anabranch_procedures::partitions::{self, append, state_of};
+use anabranch_procedures::residency::Rules;
+use anabranch_proto::convert::Role;
 use anabranch_server::views::offsets::PARTITIONS;
 use anyhow::{Context, Result, ensure};
 
 use super::connect::{Connect, explain};
 use super::print::clean;
 use super::{Exit, WrongUsage};
-use anabranch_procedures::partitions::{self, append, state_of};
-use anabranch_procedures::residency::Rules;
 
 /// Longest wait until all regions have confirmed the home of a topic.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(30);
@@ -160,7 +161,7 @@ async fn create(client: &Client, category: &str, partitions: u32, regions: u8) -
 /// Refuses a number of regions that no record could reach.
 async fn check_regions(client: &Client, regions: u8) -> Result<()> {
     let members = client.status().await.map_err(explain)?.regions;
-    let members = members.iter().filter(|one| one.part != "sealed").count();
+    let members = members.iter().filter(|one| !one.is(Role::Removed)).count();
     ensure!(
         usize::from(regions) <= members,
         "--min-regions is {regions}, but the number of regions is {members}"
@@ -173,7 +174,7 @@ async fn first_home(client: &Client, category: &str) -> Result<String> {
     let status = client.status().await.map_err(explain)?;
     let rules = Rules::of(client).await?;
     let Some((_, holders)) = rules.covering(category) else { return Ok(status.region) };
-    let active = status.regions.iter().filter(|one| one.part == "member").map(|one| &one.region);
+    let active = status.regions.iter().filter(|one| one.is(Role::Member)).map(|one| &one.region);
     let mut regions = std::iter::once(&status.region).chain(active);
     let home = regions.find(|region| holders.names().any(|name| name == *region));
     home.cloned().with_context(|| format!("none of its holders {holders} accepts appends"))

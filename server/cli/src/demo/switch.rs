@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anabranch_client::wire::RegionStatus;
 use anabranch_procedures::region;
+use anabranch_proto::convert::Role;
 use anabranch_server::config::Span;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
@@ -119,7 +120,8 @@ impl Order {
             Self::Rebuild { region } => {
                 let successor = successor_of(cluster, find(region)?, &names)?;
                 let status = cluster.endpoints()[successor].client()?.status().await?;
-                let is_out = |known: &RegionStatus| matches!(&*known.part, "sealed" | "guest");
+                let is_out =
+                    |known: &RegionStatus| known.is(Role::Removed) || known.is(Role::Learner);
                 ensure!(
                     region::find(&status, region).is_some_and(is_out),
                     "{region} is not removed, so its data stays; first run `anabranch dev remove {region}`"

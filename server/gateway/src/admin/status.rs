@@ -11,7 +11,7 @@ use anabranch_core::region::{BUCKETS, Listing, Region, Select, bucket_of};
 use anabranch_core::{Digest, Dot, Origin, ReadOrder, RegionName, Seq};
 use anabranch_gossip::LinkState;
 use anabranch_log::Lack;
-use anabranch_proto::convert::{incarnation_bytes, invalid};
+use anabranch_proto::convert::{Role, incarnation_bytes, invalid};
 use anabranch_proto::v1;
 use anabranch_raft::{GroupStatus, Identity, Node};
 use anabranch_shard::{Shard, ShardState};
@@ -402,15 +402,15 @@ fn regions(
         status.watermark = region.watermark_of(member).0;
         let members = region.membership();
         let part = if own == Some(member) { region.status() } else { members.status(member) };
-        let part = match part {
-            None | Some(Part::Guest) => "guest",
-            Some(Part::Member) if members.is_standby(member) => "standby",
-            Some(Part::Member) => "member",
-            Some(Part::Parked) => "parked",
-            Some(Part::Sealed) => "sealed",
+        let role = match part {
+            None | Some(Part::Guest) => Role::Learner,
+            Some(Part::Member) if members.is_standby(member) => Role::Standby,
+            Some(Part::Member) => Role::Member,
+            Some(Part::Parked) => Role::Suspended,
+            Some(Part::Sealed) => Role::Removed,
         };
-        status.part = part.to_owned();
-        status.parked = part == "parked";
+        status.part = role.on_wire().to_owned();
+        status.parked = role == Role::Suspended;
         status.homes = region.homes().count_in(member) as u64;
         status.counters = region.rights().count_in(member) as u64;
         let groups = region

@@ -12,6 +12,7 @@ use anabranch_client::{
 use anabranch_core::Seq;
 use anabranch_core::kafka::is_ledger;
 use anabranch_core::system::SystemStream;
+use anabranch_proto::convert::Role;
 use anabranch_server::gateway::appends::validate::HOLDERS_KEY;
 use anabranch_server::kafka::recovery::LostCommits;
 use anyhow::{Result, bail};
@@ -84,7 +85,7 @@ fn may_still_come(status: &StatusResponse, held: &Context, origin: &Origin) -> b
     other.is_some_and(|other| {
         let is_known = held.seq(origin) > Seq(0)
             || other.incarnation[..] == origin.incarnation.0.to_be_bytes();
-        is_known && other.part != "sealed" && !former.any(|last| last.origin == *origin)
+        is_known && !other.is(Role::Removed) && !former.any(|last| last.origin == *origin)
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::Stamp;
-use anabranch_proto::convert::{status_of_all, whole_status};
+use anabranch_proto::convert::{Role, status_of_all, whole_status};
 use anabranch_proto::v1::{RegionStatus, StatusRequest, StatusResponse};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -61,7 +61,7 @@ fn summary(
 /// Returns the regions that are not ordinary members.
 fn parts(status: &StatusResponse) -> Value {
     let special =
-        status.regions.iter().chain(&status.outside).filter(|region| region.part != "member");
+        status.regions.iter().chain(&status.outside).filter(|region| !region.is(Role::Member));
     let part = |region: &RegionStatus| json!({ "name": region.region, "part": region.part, "last": region.seq, "why": region.why });
     let former = status.former.iter().filter_map(|last| {
         Some(json!({ "name": last.origin.as_ref()?.region, "part": "renewed", "last": last.seq }))

@@ -3,8 +3,7 @@
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{RegionStatus, StatusResponse};
 use anabranch_client::{Dot, Stamp};
-pub use anabranch_procedures::region::{all, find};
-use anabranch_proto::convert::part_for_people;
+use anabranch_proto::convert::{Role, part_for_people};
 use anabranch_server::hex::to_hex;
 use comfy_table::Table;
 use serde_json::{Value, json};
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 use crate::commands::print::{clean, utc};
 use crate::commands::repair::held_timers;
 use crate::commands::status::table;
+pub use anabranch_procedures::region::{all, find};
 
 /// Describes a change that was made. `status` is from after it.
 /// `may_lose` is true if the operator accepts the loss of payloads.
@@ -24,8 +24,7 @@ pub fn said(
 ) -> String {
     let already = if was_so { "already " } else { "" };
     let own = &status.region;
-    let Some(known @ RegionStatus { seq, counters, part, groups, .. }) = find(status, region)
-    else {
+    let Some(known @ RegionStatus { seq, counters, groups, .. }) = find(status, region) else {
         return format!("{region} is no longer invited");
     };
     let done = match goal {
@@ -39,7 +38,7 @@ pub fn said(
             "{region} is a member: events that it wrote while it was suspended come into the global \
              order now"
         ),
-        Goal::Join | Goal::Renew if part == "standby" => format!(
+        Goal::Join | Goal::Renew if known.is(Role::Standby) => format!(
             "{region} is {already}a member, and on standby as before. To let it accept appends: anabranch regions promote {region}"
         ),
         Goal::Join => {
@@ -94,7 +93,7 @@ fn payloads(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> Strin
     for category in holds.iter().filter(|_| stops) {
         let others =
             members(status).filter(|one| one.region != *name && one.holds.contains(category));
-        let writers = others.filter(|one| one.part == "member" || one.region == status.region);
+        let writers = others.filter(|one| one.is(Role::Member) || one.region == status.region);
         let writers = Vec::from_iter(writers.map(|one| &*one.region));
         let category = clean(category);
         if writers.is_empty() {
@@ -157,14 +156,14 @@ fn losses(status: &StatusResponse) -> impl Iterator<Item = (String, String)> {
 
 /// Describes what a change would do.
 pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal, may_lose: bool) -> String {
-    let RegionStatus { region: name, homes, part, .. } = region;
+    let RegionStatus { region: name, homes, .. } = region;
     let voters = members(status).count();
     let others: Vec<_> = members(status).filter(|member| member.region != *name).collect();
     let effect = match goal {
         Goal::Lift => return effect(status, region, goal, may_lose),
         Goal::Park if region.parked => return said(status, name, goal, true, may_lose),
         Goal::Return if others.len() < voters => return said(status, name, goal, true, may_lose),
-        _ if part == "sealed" && !matches!(goal, Goal::Renew | Goal::Join) => {
+        _ if region.is(Role::Removed) && !matches!(goal, Goal::Renew | Goal::Join) => {
             return format!(
                 "{name} is removed; it has {homes} homes left.{}",
                 frozen(region.counters)
@@ -264,7 +263,7 @@ fn behind(region: &RegionStatus) -> String {
 }
 
 fn members(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
-    status.regions.iter().filter(|region| matches!(&*region.part, "member" | "standby"))
+    status.regions.iter().filter(|region| region.is(Role::Member) || region.is(Role::Standby))
 }
 
 fn is_heard(region: &RegionStatus) -> bool {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Format, RegionName};
+use anabranch_proto::convert::Role;
 use anabranch_proto::v1::upgrade_response::Node;
 use anabranch_proto::v1::{NodeStatus, StatusResponse, UpgradeResponse};
 use tonic::Status;
@@ -29,7 +30,7 @@ pub(super) fn sum_up(answers: &[Answer], own: Format, within: Duration) -> Upgra
         }
         // This region may not know yet that another one was invited.
         for other in status.regions.iter().chain(&status.outside) {
-            if other.part != "sealed"
+            if !other.is(Role::Removed)
                 && !answers.iter().any(|(name, _)| name.as_str() == other.region)
             {
                 obstacles.insert(format!("region {} is not known here yet", other.region));
