@@ -12,7 +12,7 @@ use anabranch_core::kafka::{GROUP_PREFIX, TRANSACTION_PREFIX, WHOLE_EVERY};
 use anabranch_core::{Seq, SessionToken};
 use anabranch_proto::convert::{Role, required};
 use anabranch_server::kafka::recovery::LostCommits;
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use tokio::time::{Instant, sleep};
 
 use crate::holds;
@@ -39,6 +39,48 @@ pub enum Step {
     Event(Listed),
 }
 
+/// Reason why a recovery does not begin. Nothing was appended.
+#[derive(Debug, thiserror::Error)]
+pub enum Refused {
+    #[error("both addresses belong to {region}; name a region that remains with --endpoint")]
+    SameRegion { region: String },
+    #[error(
+        "{member} knows of no removal of {region}; remove it first, or ask the region that has removed it"
+    )]
+    NotRemoved { member: String, region: String },
+    #[error("events of {region} may still come; finish `anabranch regions remove {region}` first")]
+    RemovalUnfinished { region: String },
+    #[error("{origin} has forked, and is not removed; run `anabranch regions remove {}` first", .origin.region)]
+    ForkNotRemoved { origin: Origin },
+    #[error(
+        "{region} has not applied its whole log yet; keep its clients away, and run this again"
+    )]
+    Behind { region: String },
+    #[error("nothing was appended: {0}")]
+    Hidden(Hidden),
+}
+
+/// Parts of the lost appends that a removed region does not show to this user.
+#[derive(Debug, thiserror::Error)]
+pub enum Hidden {
+    #[error(
+        "{region} tells retry keys only to a user with the permission `operate`, so a client that retries a recovered append \
+         would write it twice. {}", remedy(.region)
+    )]
+    RetryKeys { region: String },
+    #[error(
+        "{region} shows timers and acknowledgements only to a user with the permission `administer`, so appends would come back \
+         without them. {}", remedy(.region)
+    )]
+    Records { region: String },
+}
+
+fn remedy(region: &str) -> String {
+    format!(
+        "Run this as a user who had that permission before {region} was removed, such as an administrator"
+    )
+}
+
 /// Result of a recovery.
 #[derive(Debug)]
 pub struct Recovered {
@@ -61,13 +103,12 @@ pub async fn run(
     // Compared with itself, it would seem to have lost nothing.
     ensure!(
         (&here.region, &here.incarnation) != (&region, &there.incarnation),
-        "both addresses belong to {region}; name a region that remains with --endpoint"
+        Refused::SameRegion { region }
     );
     ensure!(
         find(&here, &region)
             .is_some_and(|known| known.is(Role::Removed) || known.incarnation != there.incarnation),
-        "{} knows of no removal of {region}; remove it first, or ask the region that has removed it",
-        here.region
+        Refused::NotRemoved { member: here.region, region }
     );
     let there = await_whole_log(sealed, &region).await?;
     // A region that lacks purged events cannot import its removal, and becomes a guest instead.
@@ -121,10 +162,7 @@ async fn await_whole_log(sealed: &Client, region: &str) -> Result<StatusResponse
             sealed.session().merge(&SessionToken { context }.encode())?;
             return Ok(status);
         }
-        ensure!(
-            Instant::now() < deadline,
-            "{region} has not applied its whole log yet; keep its clients away, and run this again"
-        );
+        ensure!(Instant::now() < deadline, Refused::Behind { region: region.to_owned() });
         sleep(LEADER_WITHIN / 100).await;
     }
 }
@@ -150,7 +188,7 @@ async fn find_tail(
         ensure!(
             former.iter().any(|last| last.origin == *origin)
                 || find(here, region).is_some_and(|known| known.is(Role::Removed)),
-            "{origin} has forked, and is not removed; run `anabranch regions remove {region}` first"
+            Refused::ForkNotRemoved { origin: origin.clone() }
         );
         tell(Step::Forked { origin: origin.clone(), common });
         forks.push((origin, common));
@@ -166,6 +204,14 @@ async fn find_tail(
     for (origin, common) in forks {
         tail.fork(origin, common);
         origins.insert(origin.clone());
+    }
+    for (origin, last) in theirs.iter() {
+        let kept = tail.kept.seq(origin);
+        assert!(kept <= last, "{origin} is kept up to {kept}, but ends at {last}");
+        assert!(
+            kept == last || origins.contains(origin),
+            "the events of {origin} after {kept} would not be read"
+        );
     }
     Ok((tail, origins))
 }
@@ -209,26 +255,19 @@ async fn check_permissions(
     is_dry: bool,
     tell: &dyn Fn(Step),
 ) -> Result<()> {
-    let region = &there.region;
-    let risk = "so a client that retries a recovered append would write it twice";
+    let region = there.region.clone();
     let may_have_records = all(there).any(|known| known.homes > 0 || !known.groups.is_empty());
-    let problem = if source.lacks_retry_keys().await? {
-        format!("{region} tells retry keys only to a user with the permission `operate`, {risk}")
+    let hidden = if source.lacks_retry_keys().await? {
+        Hidden::RetryKeys { region }
     } else if may_have_records
         && sealed.explain_access("", Rule::ADMINISTER).await.is_ok_and(|it| !it.allowed)
     {
-        format!(
-            "{region} shows timers and acknowledgements only to a user with the permission `administer`, so appends \
-             would come back without them"
-        )
+        Hidden::Records { region }
     } else {
         return Ok(());
     };
-    let problem = format!(
-        "{problem}. Run this as a user who had that permission before {region} was removed, such as an administrator"
-    );
-    ensure!(is_dry, "nothing was appended: {problem}");
-    tell(Step::Warning(problem));
+    ensure!(is_dry, Refused::Hidden(hidden));
+    tell(Step::Warning(hidden.to_string()));
     Ok(())
 }
 
@@ -252,9 +291,7 @@ async fn first_loss(member: &Client, held: &Context, region: &str) -> Result<Opt
         Ok(_) => Ok(None),
         Err(ReadError::WriteLost(lost)) => Ok(Some(lost)),
         Err(ReadError::NotCaughtUp { .. }) => {
-            bail!(
-                "events of {region} may still come; finish `anabranch regions remove {region}` first"
-            )
+            Err(Refused::RemovalUnfinished { region: region.to_owned() }.into())
         }
         Err(error) => Err(error.into()),
     }

@@ -21,25 +21,36 @@ mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anabranch_client::{AppendError, Client, Dot, GroupRefusal, Refusal};
+use anabranch_client::{AppendError, Client, Dot, Event, GroupRefusal, Refusal};
 use anabranch_core::timer;
 use anabranch_server::kafka::recovery::LostCommits;
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 
-pub(crate) use self::appends::{Appends, LostAppend};
 use self::copies::Lost;
 use self::decide::{Decision, Part};
-pub(crate) use self::forks::{Mark, Tail, fork_point, marks_in};
 use self::groups::Groups;
 use self::kinds::Kind;
 use self::known::Known;
-pub use self::outcome::{Listed, Outcome, Reason, Summary};
 use self::timers::Timers;
 use crate::holds;
 use crate::residency::Rules;
 
+pub(crate) use self::appends::{Appends, LostAppend};
+pub(crate) use self::forks::{Mark, Tail, fork_point, marks_in};
+pub use self::outcome::{Listed, Outcome, Reason, Summary};
+
 /// Number of attempts to append to a stream that others write too, if the append depends on its end.
 const ATTEMPTS: usize = 100;
+
+/// A lost event that found no place, because its stream has grown before each attempt.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{stream} is written all the time, so {dot} cannot be placed; pause its writers, and run this again in its home"
+)]
+pub struct Crowded {
+    pub stream: String,
+    pub dot: Dot,
+}
 
 /// Choices for a replay.
 #[derive(Debug, Clone)]
@@ -104,6 +115,7 @@ impl<'a> Replay<'a> {
                 lost.extend(Lost::of(event, &self.tail, &mut self.commits, &mut producer));
             }
             let decision = self.append(&lost, producer).await?;
+            self.check(&lost, &decision);
             listed.extend(self.note(&lost, decision));
         }
         Ok(listed)
@@ -161,11 +173,23 @@ impl<'a> Replay<'a> {
                 refusal => return Ok(Err(Reason::of(refusal))),
             }
         }
-        bail!(
-            "{} is written all the time, so {} cannot be placed; pause its writers, and run this again in its home",
-            lost[0].event.stream,
-            lost[0].event.dot
-        )
+        let Event { stream, dot, .. } = &lost[0].event;
+        Err(Crowded { stream: stream.clone(), dot: dot.clone() }.into())
+    }
+
+    /// Asserts that a decision covers a whole append, and that it was carried out unless this is a dry run.
+    fn check(&self, lost: &[Lost], decision: &Decision) {
+        let Ok(parts) = decision else { return };
+        assert_eq!(parts.len(), lost.len(), "each lost event has one outcome");
+        for (one, part) in lost.iter().zip(parts) {
+            match part {
+                Part::Write { .. } => {
+                    assert!(self.settings.is_dry, "{one} is to come back, but was not appended")
+                }
+                Part::Written(_) => assert!(!self.settings.is_dry, "a dry run has appended {one}"),
+                Part::There(_) | Part::Skip(_) => {}
+            }
+        }
     }
 
     /// Holds the timers before the first record of one. An overdue timer would fire before its lost ending is back.

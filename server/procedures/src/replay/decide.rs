@@ -11,16 +11,16 @@ use super::kinds::Kind;
 use super::outcome::Reason;
 
 /// Dot and stamp of the member's event that stands for a lost one.
-pub(super) type Copy = (Dot, Stamp);
+pub(super) type StandIn = (Dot, Stamp);
 
 /// Decision about one event of an append that comes back.
 pub(super) enum Part {
     /// The copy is to be written, if the stream is as expected.
     Write { copy: Event, expected: Option<Expect> },
     /// The replay has just written it.
-    Written(Copy),
+    Written(StandIn),
     /// The member has it, or has had it.
-    There(Option<Copy>),
+    There(Option<StandIn>),
     /// The others do without it, as if it had come back and was then deleted.
     Skip(Reason),
 }

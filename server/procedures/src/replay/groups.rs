@@ -9,20 +9,20 @@ use anabranch_client::Dot;
 use anabranch_core::groups::{self, Record};
 
 use super::copies::Lost;
-use super::decide::{Copy, Part};
+use super::decide::{Part, StandIn};
 use super::forks::Tail;
 use super::outcome::Reason;
 
 #[derive(Default)]
 pub(super) struct Groups {
     /// Events that stand for the lost ones, which may be inputs.
-    copies: HashMap<Dot, Copy>,
+    copies: HashMap<Dot, StandIn>,
     /// Groups that the member does not have.
     missing: BTreeSet<String>,
 }
 
 impl Groups {
-    pub(super) fn note_copy(&mut self, lost: &Dot, copy: Option<Copy>) {
+    pub(super) fn note_copy(&mut self, lost: &Dot, copy: Option<StandIn>) {
         self.copies.extend(copy.map(|copy| (lost.clone(), copy)));
     }
 

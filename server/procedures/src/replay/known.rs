@@ -12,7 +12,7 @@ use anabranch_server::kafka::recovery::{Key, key_of};
 use anyhow::Result;
 
 use super::copies::Lost;
-use super::decide::{Copy, Part};
+use super::decide::{Part, StandIn};
 use super::forks::{Tail, precedes};
 use super::kinds::Kind;
 use super::outcome::Reason;
@@ -33,7 +33,7 @@ struct Stream {
     /// Number of its events that were read, deleted ones included.
     length: u64,
     /// Its events, by their ids or else by the identities that follow from their retry keys. A deleted one has no place.
-    identities: HashMap<EventId, Option<Copy>>,
+    identities: HashMap<EventId, Option<StandIn>>,
     /// Cut that covers its events, except the copies.
     written: Context,
     /// Its copies. Each has the dot of its lost event, once the replay has come to that.
@@ -54,7 +54,7 @@ impl Known {
         &mut self,
         member: &Client,
         lost: &Lost,
-    ) -> Result<Option<Option<Copy>>> {
+    ) -> Result<Option<Option<StandIn>>> {
         let Event { stream, kind, metadata, dot, revision, .. } = &lost.event;
         let topic = category(stream);
         if key_of(kind, metadata).is_some() && !self.compacts.contains_key(topic) {
