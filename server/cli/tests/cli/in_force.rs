@@ -8,7 +8,7 @@ use anabranch_client::{AppendError, ReadError, ResidencyError, Rule, Scope, even
 
 use crate::forgetting::set_master_key;
 use crate::groups::client;
-use crate::lifecycle::{agree, at, refused, try_at};
+use crate::lifecycle::{agree, at, refused, stored_alone, try_at};
 use crate::region::{
     eventually, one_region, start_linked, two_linked_regions, two_linked_regions_down,
 };
@@ -129,5 +129,24 @@ fn a_pattern_applies_and_a_name_that_matches_nothing_is_refused() {
         ] {
             refused(&eu, &command.replace("NAME", name), words);
         }
+    }
+}
+
+#[test]
+fn no_export_has_the_copy_of_a_deleted_event() {
+    let (dir, [eu, us], link) = two_linked_regions();
+    link.cut();
+    for region in [&eu, &us] {
+        at(region, "append note-1 Secret --id 6f1c1f0e-8a53-4a0b-9d55-3d1f6f7f2a10");
+        at(region, "append note-2 Public --id 6f1c1f0e-8a53-4a0b-9d55-3d1f6f7f2a11");
+    }
+    stored_alone(&eu, "delete note-1");
+    link.heal();
+    agree(&eu);
+    for (nth, region) in [&eu, &us].into_iter().enumerate() {
+        let file = dir.path().join(format!("{nth}.ndjson"));
+        at(region, &format!("export {}", file.display()));
+        let lines = std::fs::read_to_string(file).unwrap();
+        assert_eq!((lines.matches("Secret").count(), lines.matches("Public").count()), (0, 2));
     }
 }

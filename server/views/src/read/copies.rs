@@ -36,8 +36,16 @@ pub fn is_left_to_twin(
     }
     let covered = covered.filter(|_| !planted::is(Bug::TwinOfCursorIgnored));
     view.region(|region| is_later_copy(region, origin, seq, order))
-        || twins.iter().any(|Twin { dot, .. }| {
-            covered.is_some_and(|covered| covered.covers_dot(dot))
-                || is_cut(view, &dot.origin, dot.seq, stream, kind)
-        })
+        || twins.iter().any(|twin| covered.is_some_and(|covered| covered.covers_dot(&twin.dot)))
+        || has_deleted_twin(view, (origin, seq), (stream, kind))
+}
+
+/// Returns true if another copy of an event is deleted. The deletion was meant for this one too.
+pub(super) fn has_deleted_twin(
+    view: &impl View,
+    (origin, seq): (&Origin, Seq),
+    (stream, kind): (&str, &str),
+) -> bool {
+    let twins = view.region(|region| Vec::from_iter(region.twins().of(origin, seq).cloned()));
+    twins.iter().any(|Twin { dot, .. }| is_cut(view, &dot.origin, dot.seq, stream, kind))
 }

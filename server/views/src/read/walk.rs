@@ -8,7 +8,7 @@ use anabranch_core::refusal::Withheld;
 use anabranch_core::{Context, ReadOrder, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 
-use super::copies::is_left_to_twin;
+use super::copies::{has_deleted_twin, is_left_to_twin};
 use super::deleted::{is_deleted, without_spent_payload};
 use super::filter::Selection;
 use super::view::View;
@@ -47,6 +47,8 @@ pub(super) struct Batch {
     pub(super) payloads_required: bool,
     /// True if the reader gets one copy of a retried event.
     pub(super) skips_copies: bool,
+    /// True if the copies of deleted events are left out, although other copies are not.
+    pub(super) skips_deleted_copies: bool,
     /// True if the reader gets no savepoints and no audit records.
     pub(super) skips_saves: bool,
     /// The event before which it has ended for that reason.
@@ -69,6 +71,7 @@ impl Batch {
             is_decoded: false,
             payloads_required: false,
             skips_copies: false,
+            skips_deleted_copies: false,
             skips_saves: false,
             withheld: None,
             deleted_in: BTreeSet::new(),
@@ -146,6 +149,10 @@ impl Batch {
         let names = (&*event.event.stream, &*event.event.kind);
         if self.skips_copies
             && is_left_to_twin(view, (event.origin(), event.seq()), names, order, covered)
+        {
+            return None;
+        }
+        if self.skips_deleted_copies && has_deleted_twin(view, (event.origin(), event.seq()), names)
         {
             return None;
         }
