@@ -262,9 +262,20 @@ async fn change(Changing { regions, connect }: &Changing, changes: Vec<Change>) 
     Ok(regions.wait(&client).await)
 }
 
-/// Removes settings that exist. A typing mistake must not look as if a permission was gone.
+/// Returns the settings, and those that were removed. Removing one again waits until all regions know of it.
+async fn ever_set(connect: &Changing) -> Result<Vec<Change>> {
+    let client = connect.connect.client().await?;
+    let mut all = settings(&client).await?;
+    for last in client.list_access_changes().await.map_err(explain)?.changes {
+        let change = last.setting.map(Change::try_from).transpose()?;
+        all.extend(change.filter(|change| change.removed));
+    }
+    Ok(all)
+}
+
+/// Removes settings that exist or have existed. A typing mistake must not look as if a permission was gone.
 async fn take_back(connect: &Changing, changes: Vec<Change>) -> Result<Exit> {
-    let known = settings(&connect.connect.client().await?).await?;
+    let known = ever_set(connect).await?;
     for Change { holder, setting, .. } in &changes {
         let exists = known.iter().any(|one| one.holder == *holder && one.setting == *setting);
         ensure!(
@@ -276,8 +287,11 @@ async fn take_back(connect: &Changing, changes: Vec<Change>) -> Result<Exit> {
 }
 
 async fn remove(connect: &Changing, holder: &Holder) -> Result<Exit> {
-    let mut known = settings(&connect.connect.client().await?).await?;
+    let mut known = ever_set(connect).await?;
     known.retain(|one| one.holder == *holder || matches!((holder, &one.setting), (Holder::Role(role), Setting::Role(has)) if role == has));
     ensure!(!known.is_empty(), "there is no {holder}");
+    if known.iter().any(|one| !one.removed) {
+        known.retain(|one| !one.removed);
+    }
     change(connect, known.into_iter().map(|one| Change { removed: true, ..one }).collect()).await
 }

@@ -1,5 +1,6 @@
 //! `anabranch delete`.
 
+use anabranch_client::Expect;
 use anyhow::Result;
 
 use super::Exit;
@@ -40,7 +41,14 @@ pub async fn run(
         before
     } else {
         let delete = if tombstone { client.tombstone(&stream) } else { client.delete(&stream) };
-        match delete.expect(expect.0).await {
+        let timers = client.timers(Some(stream.as_str()), "").await;
+        let has_timers = timers.is_ok_and(|listed| !listed.timers.is_empty());
+        // A stream that has only a timer exists for its user.
+        let expect = match expect.0 {
+            Expect::Exists if has_timers => Expect::Any,
+            other => other,
+        };
+        match delete.expect(expect).await {
             Ok(marker) => marker.revision_of(&stream).unwrap_or_default(),
             failed => return tell(&stream, failed, false),
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anabranch_client::{Client, ReadError, ResidencyError, ResidencyRule};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -94,11 +94,12 @@ pub async fn run(command: Command) -> Result<Exit> {
 async fn set(args: &Set) -> Result<()> {
     let client = args.connect.client().await?;
     let regions = args.regions.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
-    match client.set_residency(&args.category, regions).keep_existing(args.keep_existing).await {
+    let set = client.set_residency(&args.category, regions).keep_existing(args.keep_existing).await;
+    let unconfirmed = match set {
         // The command can wait for longer than a call.
-        Err(ResidencyError::Unknown(ReadError::Unconfirmed(_))) => {}
-        set => set?,
-    }
+        Err(ResidencyError::Unknown(why @ ReadError::Unconfirmed(_))) => Some(why),
+        set => set.map(|()| None)?,
+    };
     let deadline = Instant::now() + Duration::from_secs(args.wait.into());
     let rule = loop {
         let rules = client.residency().await.context("the rule is set, but cannot be shown")?;
@@ -111,12 +112,17 @@ async fn set(args: &Set) -> Result<()> {
         sleep(LOOK_EVERY).await;
     };
     println!("{}", if args.json { harmless(&as_json(&rule).to_string()) } else { as_text(&rule) });
-    ensure!(
-        args.no_wait || rule.is_confirmed(),
+    if args.no_wait || rule.is_confirmed() {
+        return Ok(());
+    }
+    let problem = format!(
         "the rule is set, but {} may still append without it; run the command again before clients write",
         rule.waits_for.join(", ")
     );
-    Ok(())
+    Err(match unconfirmed {
+        Some(why) => anyhow::Error::new(why).context(problem),
+        None => anyhow::anyhow!(problem),
+    })
 }
 
 async fn remove(client: &Client, category: &str) -> Result<()> {

@@ -150,3 +150,26 @@ fn no_export_has_the_copy_of_a_deleted_event() {
         assert_eq!((lines.matches("Secret").count(), lines.matches("Public").count()), (0, 2));
     }
 }
+
+#[test]
+fn a_repeated_revocation_says_whether_all_regions_have_it() {
+    let (_dir, [eu, _us], link) = two_linked_regions();
+    at(&eu, "access allow nurses read visit");
+    link.cut();
+    for _ in 0..2 {
+        stored_alone(&eu, "access revoke nurses read visit");
+    }
+    link.heal();
+    eventually("it is confirmed", || try_at(&eu, "access revoke nurses read visit").is_ok());
+    refused(&eu, "access revoke nurses read visits", "does not have");
+}
+
+#[test]
+fn a_stream_that_has_only_a_timer_can_be_deleted() {
+    let (_dir, eu) = one_region();
+    at(&eu, "append reminder-1 Due --timer soon --delay 1h");
+    assert!(at(&eu, "timers list").contains("reminder-1"));
+    at(&eu, "delete reminder-1");
+    assert!(!at(&eu, "timers list").contains("reminder-1"));
+    refused(&eu, "delete reminder-2", "has no events");
+}
