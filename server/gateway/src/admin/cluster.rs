@@ -183,12 +183,12 @@ fn of_region(request: &v1::ChangeRegionRequest) -> String {
 /// Answer to a change of the members that comes to the API's port.
 const NOT_HERE: &str = "the members are changed at the Raft port of their leader, with a certificate of \
                         the region: `anabranch members --config node.toml --voters ...` does it; with \
-                        membership-on-admin = true it is served here, too";
+                        membership-on-api = true it is served here, too";
 
 /// Answer to a change of the regions at the API's port.
 const REGIONS_NOT_HERE: &str = "regions are changed at the Raft port of the leader, with a \
                                 certificate of the region: `anabranch regions --config node.toml ...` does \
-                                it; with membership-on-admin = true it is served here, too";
+                                it; with membership-on-api = true it is served here, too";
 
 impl Admin {
     /// Changes the part of a region, if this node is the leader.
