@@ -11,6 +11,7 @@ use anabranch_core::{
     Bundle, Chain, Digest, Event, Incarnation, Origin, RegionName, Request, Seq, Stamp,
 };
 use anabranch_gossip::{ClockTrust, PeerRegion, Source, SourceError};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -53,6 +54,8 @@ impl Liar {
     }
 }
 
+// A default of the trait would hide the real answer from the whole simulation.
+#[deny(clippy::missing_trait_methods)]
 impl Source for Liar {
     fn format(&self) -> anabranch_core::Format {
         self.honest.format()
@@ -134,6 +137,9 @@ impl Source for Liar {
     }
     fn clock_trust(&self, unix_ms: u64) -> ClockTrust {
         self.honest.clock_trust(unix_ms)
+    }
+    fn counted_time(&self) -> Option<Bytes> {
+        self.honest.counted_time()
     }
     fn changed(&self) -> watch::Receiver<u64> {
         self.honest.changed()
