@@ -167,6 +167,7 @@ fn a_repeated_revocation_says_whether_all_regions_have_it() {
 #[test]
 fn a_stream_that_has_only_a_timer_can_be_deleted() {
     let (_dir, eu) = one_region();
+    at(&eu, "homes declare reminder eu");
     at(&eu, "append reminder-1 Due --timer soon --delay 1h");
     assert!(at(&eu, "timers list").contains("reminder-1"));
     at(&eu, "delete reminder-1");
