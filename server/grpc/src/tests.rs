@@ -21,12 +21,11 @@ use std::io::Error;
 use std::time::Duration;
 
 use anabranch_core::event::ProducerTag;
-use anabranch_core::{Limits, ProducerId, RegionName};
+use anabranch_core::{Limits, ProducerId};
 use anabranch_gateway::appends::validate::{self, Checked};
 use anabranch_gateway::forward::within;
 use anabranch_gateway::refusal::of_read;
 use anabranch_gateway::{Failed, wire};
-use anabranch_gossip::LinkState;
 use anabranch_log::ReadError as LogReadError;
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::refusal_of;
