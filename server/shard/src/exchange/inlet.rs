@@ -141,6 +141,11 @@ impl Inlet {
         self.importer.lock().as_ref().map_or(0, Importer::bytes)
     }
 
+    /// Returns true if bundles of an origin wait for import.
+    pub(crate) fn has_queued(&self, region: &Region, origin: &Origin) -> bool {
+        self.importer.lock().as_ref().is_some_and(|importer| importer.bytes_of(region, origin) > 0)
+    }
+
     /// Returns true if a region is heard whose incarnation or key the log lacks. Only the log can tell them from
     /// other ones.
     pub(crate) fn hears_a_stranger(&self, region: &Region) -> bool {

@@ -12,6 +12,11 @@ use crate::guard::may_write::Fitness;
 
 /// Longest time that another node has to take over the lead.
 const HAND_OVER: Duration = Duration::from_secs(3);
+/// Time within which a new leader learns that its disk is full, and time for which it then goes on leading.
+const FULL_AT_ONCE: Duration = Duration::from_secs(2);
+const STAYS_FULL_FOR: Duration = Duration::from_secs(10);
+/// Silence after which a region has missed a heartbeat.
+const SILENT_AFTER: Duration = Duration::from_millis(600);
 
 /// Result of a task that ran beside the commands.
 pub(super) enum Aside {
@@ -27,6 +32,15 @@ pub fn changes_class(submission: &Submission) -> bool {
 }
 
 impl Lead {
+    /// Returns true if events of a region that has fallen silent wait for import. A successor could not fetch them again, and
+    /// they may be the only proof that its disks were rolled back.
+    fn holds_only_copies(&self) -> bool {
+        let links = self.gossip.borrow().as_ref().map(|gossip| gossip.links(self.raft.shard()));
+        let silent = links.into_iter().flatten().filter(|link| link.silent > SILENT_AFTER);
+        let origins = Vec::from_iter(silent.filter_map(|link| link.life));
+        self.state.region(|region| origins.iter().any(|one| self.inlet.has_queued(region, one)))
+    }
+
     /// Returns the other regions that are parked, or that this leader has no session with. While sessions are
     /// `opening`, a member that never had one does not count.
     pub(super) fn silent(&self, opening: bool) -> Vec<RegionName> {
@@ -79,16 +93,28 @@ impl Reign {
         }
     }
 
+    /// Returns true for a while if the disk was full as soon as another node had passed the leadership on. All disks may be
+    /// full then, and each hand-over forgets the events that wait for import.
+    fn has_inherited_full_disk(&mut self) -> bool {
+        let Some(since) = self.inherited else { return false };
+        let full_after = *self.full_after.get_or_insert(since.elapsed());
+        full_after < FULL_AT_ONCE && since.elapsed() < STAYS_FULL_FOR
+    }
+
     /// Asks another node to lead, if this node's clock is doubted, its disk is full or its log is damaged, and it is time
     /// to ask. A leader with a damaged log could not fill the node that is to replace it.
     pub(super) fn hand_over(&mut self, lead: &mut Lead, fitness: &Fitness) {
+        let is_full = lead.log.lack().is_some();
         let why = match fitness {
             Fitness::Doubted(_) => Some("clock doubted"),
-            _ if lead.log.lack().is_some() => Some("log cannot grow"),
+            _ if is_full => Some("log cannot grow"),
             _ => lead.state.store().damage().map(|_| "log damaged"),
         };
         lead.watch.want_successor(why.is_some());
         let Some(why) = why else { return };
+        if is_full && (self.has_inherited_full_disk() || lead.holds_only_copies()) {
+            return;
+        }
         let raft = lead.raft.clone();
         let own = raft.identity().node().0;
         let Some(to) = lead.watch.successor(own, || raft.status()) else { return };
