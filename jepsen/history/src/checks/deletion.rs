@@ -54,10 +54,10 @@ pub struct Stored {
 pub fn check(case: &Case<'_>, logs: &BTreeMap<String, Vec<Stored>>) -> Verdict {
     let mut verdict =
         Verdict::new("deletion", "exactly the deleted events are gone, on every node");
-    // A stream is idle only if every region says so. A lost region says nothing.
-    let expires = case.evidence.expectations.lost.is_subset(&case.evidence.expectations.left);
+    // A region that is lost and not removed may have changed any policy, so retention waits for it.
+    let sweeps = case.evidence.expectations.lost.is_subset(&case.evidence.expectations.left);
     for (node, log) in logs {
-        let gone = gone(&mut verdict, log, expires);
+        let gone = gone(&mut verdict, log, sweeps);
         check_node(&mut verdict, node, log, &gone);
         // Readers still see the changes of bounded counters, because these explain the rights.
         let stays =
@@ -87,8 +87,8 @@ pub fn check(case: &Case<'_>, logs: &BTreeMap<String, Vec<Stored>>) -> Verdict {
 }
 
 /// Returns the events that must be gone. Checks on the way that the rules had a reason for each, and left none over.
-/// Idle streams may be left unless the store `expires` them.
-fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored], expires: bool) -> BTreeSet<&'a Dot> {
+/// Events may be left over unless the store `sweeps`.
+fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored], sweeps: bool) -> BTreeSet<&'a Dot> {
     let mut gone = BTreeSet::new();
     let mut ruled = BTreeSet::new();
     let is_beyond = |one: &Stored, now_ms: u64| {
@@ -120,7 +120,7 @@ fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored], expires: bool) -> BTreeSet
             ruled.insert(scope.category().to_owned());
         }
     }
-    ruled.retain(|category| expires || category != IDLE);
+    ruled.retain(|_| sweeps);
     for one in log
         .iter()
         .filter(|one| !gone.contains(&one.dot) && ruled.contains(category(&one.event.stream)))
