@@ -338,6 +338,13 @@ impl RaftGroup {
     pub fn diverged(&self) -> Option<Diverged> {
         self.inner.peers.history.check().err()
     }
+    pub(super) fn is_full(&self) -> bool {
+        self.inner.log.lack().is_some()
+    }
+    /// Returns true if another node has told this leader that its disk is full.
+    pub fn knows_full(&self, node: u64) -> bool {
+        self.vote().is_some_and(|vote| self.inner.peers.accounts.of(node, &vote).is_full)
+    }
     /// Sets the flag that this node sends to the others while it is the leader: true if the region's log has
     /// forgotten nothing, as far as other regions know.
     pub fn tell_whole(&self, whole: bool) {

@@ -45,6 +45,8 @@ pub(super) struct Account {
     pub(super) owed: u64,
     /// Nonce of the plea that was last granted.
     pub(super) forgiven: u64,
+    /// True if its disk was full at its last answer.
+    pub(super) is_full: bool,
 }
 
 /// Accounts of the other nodes, each with the vote of the leader that keeps it. Clones share them.
@@ -57,8 +59,11 @@ impl Accounts {
         known.filter(|(to, _)| to == vote).map(|(_, account)| account).unwrap_or_default()
     }
 
-    pub(super) fn note(&self, node: u64, vote: Vote, index: u64) {
-        self.change(node, vote, |account| account.acknowledged = account.acknowledged.max(index));
+    pub(super) fn note(&self, node: u64, vote: Vote, index: u64, is_full: bool) {
+        self.change(node, vote, |account| {
+            account.acknowledged = account.acknowledged.max(index);
+            account.is_full = is_full;
+        });
     }
 
     fn change(&self, node: u64, vote: Vote, change: impl FnOnce(&mut Account)) {
@@ -82,7 +87,7 @@ pub(super) async fn forgive(raft: Raft, accounts: Accounts, mut pleas: mpsc::Rec
             continue;
         }
         if let Ok(Some((vote, owed))) = timeout(CONFIRM_WITHIN, confirm(&raft, node)).await {
-            let forgiven = Account { acknowledged: 0, owed, forgiven: nonce };
+            let forgiven = Account { acknowledged: 0, owed, forgiven: nonce, is_full: false };
             accounts.change(node, vote, |account| *account = forgiven);
         }
     }

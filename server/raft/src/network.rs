@@ -159,8 +159,8 @@ impl Peer {
     }
 
     /// Notes that the other node has everything up to `matching`, as it told the leader of `vote`.
-    pub(super) fn on_acknowledged(&self, vote: Vote, matching: &LogId) {
-        self.accounts.note(self.target, vote, index_of(matching));
+    pub(super) fn on_acknowledged(&self, vote: Vote, matching: &LogId, is_full: bool) {
+        self.accounts.note(self.target, vote, index_of(matching), is_full);
     }
 
     /// Returns the time to wait for the answer to an append. openraft gives up on a heartbeat after its

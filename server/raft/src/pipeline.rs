@@ -275,7 +275,9 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Session<'_, S> {
         let reply = wire::take_append_reply(frame.body);
         let reply = reply.map_err(|error| self.peer.on_nonsense(&error))?;
         match (&reply, self.sending.vote) {
-            (Ok(Some(matching)), Some(vote)) => self.peer.on_acknowledged(vote, matching),
+            (Ok(Some(matching)), Some(vote)) => {
+                self.peer.on_acknowledged(vote, matching, frame.is_full)
+            }
             (Err(AppendError::HigherVote(higher)), Some(vote)) => {
                 self.peer.check_term(&vote, higher)?;
             }

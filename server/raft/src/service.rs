@@ -170,9 +170,13 @@ impl RaftService {
             address,
         };
         let requests = requests.into_stream(Arc::clone(&fault));
+        let answering = group.clone();
         let replies = group.stream_append(requests);
         let replies = replies.map(move |reply| match reply {
-            Ok(reply) => Ok(self.reply_frame(shard, from, wire::append_reply(&reply))),
+            Ok(reply) => {
+                let frame = self.reply_frame(shard, from, wire::append_reply(&reply));
+                Ok(Frame { is_full: answering.is_full(), ..frame })
+            }
             Err(fatal) => Err(Status::unavailable(fatal.to_string())),
         });
         // After Raft has answered everything it received, the last answer says why the rest was refused.

@@ -234,8 +234,7 @@ impl Lead {
         self.warn_if_unsigned();
         self.inlet.set(Some(Importer::new(self.drift_max).checking(Arc::clone(&self.scheme))));
         self.pull(true);
-        let told_whole = self.raft.was_told_whole(WORD);
-        self.watch.begin(told_whole);
+        self.watch.begin(self.raft.was_told_whole(WORD));
         let mut reign = Reign {
             term,
             own: own.clone(),
@@ -249,8 +248,6 @@ impl Lead {
             turns: Turns::new(Instant::now(), self.shards),
             last_ticket: Ticket::default(),
             sessions_open: Instant::now() + SESSIONS_OPEN_WITHIN,
-            inherited: told_whole.then(Instant::now),
-            full_after: None,
             over: false,
         };
         let gathering = gather(Arc::clone(&self.inlet), (*self.gossip).clone(), self.raft.shard());
@@ -365,10 +362,6 @@ struct Reign {
     last_ticket: Ticket,
     /// Time from which a region that never had a session counts as silent.
     sessions_open: Instant,
-    /// Beginning of this leadership, if it has followed another one at once.
-    inherited: Option<Instant>,
-    /// Time from then until the disk was full.
-    full_after: Option<Duration>,
     over: bool,
 }
 

@@ -12,9 +12,6 @@ use crate::guard::may_write::Fitness;
 
 /// Longest time that another node has to take over the lead.
 const HAND_OVER: Duration = Duration::from_secs(3);
-/// Time within which a new leader learns that its disk is full, and time for which it then goes on leading.
-const FULL_AT_ONCE: Duration = Duration::from_secs(2);
-const STAYS_FULL_FOR: Duration = Duration::from_secs(10);
 /// Silence after which a region has missed a heartbeat.
 const SILENT_AFTER: Duration = Duration::from_millis(600);
 
@@ -93,15 +90,7 @@ impl Reign {
         }
     }
 
-    /// Returns true for a while if the disk was full as soon as another node had passed the leadership on. All disks may be
-    /// full then, and each hand-over forgets the events that wait for import.
-    fn has_inherited_full_disk(&mut self) -> bool {
-        let Some(since) = self.inherited else { return false };
-        let full_after = *self.full_after.get_or_insert(since.elapsed());
-        full_after < FULL_AT_ONCE && since.elapsed() < STAYS_FULL_FOR
-    }
-
-    /// Asks another node to lead, if this node's clock is doubted, its disk is full or its log is damaged, and it is time
+    /// Asks a node with room on its disk to lead, if this node's clock is doubted, its disk is full or its log is damaged, and it is time
     /// to ask. A leader with a damaged log could not fill the node that is to replace it.
     pub(super) fn hand_over(&mut self, lead: &mut Lead, fitness: &Fitness) {
         let is_full = lead.log.lack().is_some();
@@ -112,12 +101,17 @@ impl Reign {
         };
         lead.watch.want_successor(why.is_some());
         let Some(why) = why else { return };
-        if is_full && (self.has_inherited_full_disk() || lead.holds_only_copies()) {
+        if is_full && lead.holds_only_copies() {
             return;
         }
         let raft = lead.raft.clone();
         let own = raft.identity().node().0;
-        let Some(to) = lead.watch.successor(own, || raft.status()) else { return };
+        let with_room = || {
+            let mut status = raft.status();
+            status.followers.retain(|node, _| !raft.knows_full(*node));
+            status
+        };
+        let Some(to) = lead.watch.successor(own, with_room) else { return };
         let region = lead.region.clone();
         self.aside.push(
             async move {
