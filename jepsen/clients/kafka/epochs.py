@@ -1,11 +1,11 @@
-"""A consumer that has read records of a lost home gets the records that take their offsets."""
+"""A consumer that has read records of a lost home gets all records of the successor."""
 
 from contextlib import closing
 
 import kafka
 from cluster import SOON
 from confluent_kafka import Consumer, TopicPartition
-from librdkafka import Record, Region, checked, numbered, refused, take, values
+from librdkafka import JUMP, Record, Region, checked, numbered, refused, take, values
 from world import World, world_to_break
 
 TOPIC = "overwritten"
@@ -52,20 +52,25 @@ def lost_offsets_are_noticed_after_the_heir_has_passed_them(_: World) -> str:
 
         with closing(usual), closing(strict), closing(other):
             usual.resume(usual.assignment())
-            assert (first := take(usual, 1)[0].offset()) == 10, first
+            assert (first := take(usual, 1)[0].offset()) == JUMP + 10, first
             assert values(map(Record.of, take(usual, 24))) == more[1:]
             strict.resume(strict.assignment())
             refused(lambda: take(strict, 1), "_AUTO_OFFSET_RESET")
-            assert next(other).offset == 10, "a consumer that has lost nothing reads on"
+            assert next(other).offset == JUMP + 10, "a consumer that has lost nothing reads on"
         assert at_the_seal == {0: 10}
         assert [each.leader_epoch() for each in asia.messages(TOPIC, 35)] == [epoch] * 10 + [epoch + 1] * 25
 
         commit(us, "after", TopicPartition(TOPIC, 0, 30, leader_epoch=epoch))
         assert values(asia.consume("after", TOPIC, 25, auto_offset_reset="latest")) == more
-        assert [us.committed(group, TOPIC)[0] for group in ["before", "behind", "after"]] == [10, 7, 35]
+        assert [us.committed(group, TOPIC)[0] for group in ["before", "behind", "after"]] == [10, 7, JUMP + 35]
         commit(us, "before", TopicPartition(TOPIC, 0, 30))
-        assert us.committed("before", TOPIC) == {0: 30}, "this offset counts the heir's records"
-    return "by running consumers, and in committed offsets"
+        assert us.committed("before", TOPIC) == {0: 10}, "this offset is lost, however late it comes"
+        for region in [us, asia]:
+            with closing(region.consumer("from-a-database", auto_offset_reset="latest")) as plain:
+                plain.assign([TopicPartition(TOPIC, 0, 30)])
+                assert values(map(Record.of, take(plain, 25))) == more, "it knows no epoch"
+        assert (us.ends(TOPIC), us.write(TOPIC, ["last"])[0].offset) == ({0: JUMP + 35}, JUMP + 35)
+    return "by running consumers, by those without epochs, and in committed offsets"
 
 
 CHECKS = [lost_offsets_are_noticed_after_the_heir_has_passed_them]

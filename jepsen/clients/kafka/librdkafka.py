@@ -15,6 +15,9 @@ CATEGORY_PARTITIONS = 8
 # Many checks cause errors on purpose. Without these settings, librdkafka prints them.
 QUIET = {"log_level": 0, "log_queue": True}
 
+# Distance by which offsets jump at the successor of a lost home.
+JUMP = 10**12
+
 
 class Record(NamedTuple):
     topic: str
@@ -95,8 +98,8 @@ class Region:
         return self.offsets(topic, OffsetSpec.latest())
 
     def await_records(self, topic, count):
-        """Waits until the topic has at least `count` records here. Returns the end of each partition."""
-        arrived = lambda: (ends := self.ends(topic)) and sum(ends.values()) >= count and ends
+        """Waits until the topic has at least `count` records here. Returns their number in each partition."""
+        arrived = lambda: (ends := {nth: end % JUMP for nth, end in self.ends(topic).items()}) and sum(ends.values()) >= count and ends
         return eventually(f"{self.name} has {count} records of {topic}", arrived)
 
     def committed(self, group, topic):
@@ -118,7 +121,7 @@ class Region:
         with closing(self.consumer("never-joined", **settings)) as consumer:
             consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in ends])
             messages = sorted(take(consumer, count), key=lambda message: message.partition())
-        places = [(message.partition(), message.offset()) for message in messages]
+        places = [(message.partition(), message.offset() % JUMP) for message in messages]
         assert places == [(partition, offset) for partition in sorted(ends) for offset in range(ends[partition])], (
             places
         )

@@ -5,7 +5,7 @@ from contextlib import closing
 from cluster import eventually
 from confluent_kafka import TopicPartition
 from epochs import commit
-from librdkafka import Record, checked, numbered, take, values
+from librdkafka import JUMP, Record, checked, numbered, take, values
 from world import World, world_to_break
 
 TOPIC = "unchecked"
@@ -29,7 +29,7 @@ def groups_go_back_to_the_cut_without_epochs(_: World) -> str:
         more = numbered("more", 25)
         us.write(TOPIC, more[:5])
         commit(asia, "late", lost)
-        commit(asia, "not-lost", TopicPartition(TOPIC, 0, 15))
+        commit(asia, "not-lost", TopicPartition(TOPIC, 0, JUMP + 15))
         us.write(TOPIC, more[5:])
         asia.await_records(TOPIC, 35)
 
@@ -37,11 +37,11 @@ def groups_go_back_to_the_cut_without_epochs(_: World) -> str:
         members = us.describe("running").members
         assert (offsets, members) == ([{0: 10}, {0: 10}], []), (offsets, members)
         offsets = [asia.committed(group, TOPIC) for group in ["by-time", "late", "not-lost"]]
-        assert offsets == [{0: 10}, {0: 10}, {0: 15}], offsets
+        assert offsets == [{0: 10}, {0: 10}, {0: JUMP + 15}], offsets
         member.resume(member.assignment())
         assert values(map(Record.of, take(member, 1))) == more[:1]
         assert values(asia.consume("elsewhere", TOPIC, 25)) == more
-        assert asia.committed("elsewhere", TOPIC) == {0: 35}
+        assert asia.committed("elsewhere", TOPIC) == {0: JUMP + 35}
     return "members must join again, and late commits move back"
 
 

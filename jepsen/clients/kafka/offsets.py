@@ -111,7 +111,7 @@ def an_offset_beyond_the_end_is_refused(world: World) -> str:
     return "in the home, elsewhere, and in a category topic"
 
 
-def a_consumer_learns_that_a_seal_has_cut_the_log(_: World) -> str:
+def a_consumer_at_a_lost_offset_skips_nothing(_: World) -> str:
     topic = "cut"
     with world_to_break(21328, "sealed", topic) as world:
         us, asia = world.us, world.asia
@@ -121,11 +121,11 @@ def a_consumer_learns_that_a_seal_has_cut_the_log(_: World) -> str:
             assert early.poll(2) is None, "the home may have these records"
             assert fetch(asia, topic, 0, 30) == (0, 0, 10, b"")
             world.cluster.seal("eu", by="us")
-            refused(lambda: take(early, 1), "_AUTO_OFFSET_RESET")
-        with closing(us.consumer("late", auto_offset_reset="error")) as late:
-            late.assign([TopicPartition(topic, 0, 30)])
-            refused(lambda: take(late, 1), "_AUTO_OFFSET_RESET")
-        us.write(topic, more := numbered("more", 25))
+            with closing(us.consumer("late", auto_offset_reset="error")) as late:
+                late.assign([TopicPartition(topic, 0, 30)])
+                assert late.poll(2) is None
+                us.write(topic, more := numbered("more", 25))
+                assert [values(map(Record.of, take(each, 25))) for each in [early, late]] == [more, more]
         assert values(us.read(topic, 35))[10:] == more
     return "whether it came before the seal or after it"
 
@@ -148,7 +148,7 @@ def timestamps_may_fall(world: World) -> str:
 
 
 CHECKS = [
-    a_consumer_learns_that_a_seal_has_cut_the_log,
+    a_consumer_at_a_lost_offset_skips_nothing,
     a_fetch_passes_over_deleted_events,
     the_first_offset_is_that_of_a_record,
     the_end_covers_what_was_acknowledged,

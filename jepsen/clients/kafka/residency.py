@@ -153,7 +153,7 @@ def a_holder_finishes_the_resident_commit_of_a_sealed_region(_: World) -> str:
         assert values(us.read("public", 1)) == ["open"]
         begun(us, "cut", public="next").commit_transaction(SOON)
         assert values(us.read("public", 2)) == ["open", "next"]
-        assert [sum(asia.ends(topic).values()) for topic in ["charts", "patients", "scans"]] == [1, 1, 0]
+        assert [sum(asia.await_records(topic, 0).values()) for topic in ["charts", "patients", "scans"]] == [1, 1, 0]
         done = cluster.anabranch("asia", "transactions", "commit", "open")
         assert done.returncode != 0, done
         us.anabranch("transactions", "abort", "open")

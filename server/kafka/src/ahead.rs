@@ -144,7 +144,8 @@ impl Kafka {
         let has_record = offset <= self.end(partition)?;
         let has_stayed = self.home_of(partition) == inquiry.home;
         if !has_record {
-            return Ok(is_lost || (is_here && has_stayed));
+            // Until a successor has the home, it is not known where the offsets go on.
+            return Ok(if has_stayed { is_here && !is_lost } else { is_lost });
         }
         let Some((_, before)) = self.first_event(partition, offset - 1..offset)? else {
             return Ok(false);

@@ -90,12 +90,14 @@ impl Session {
             Partition::Log(stream) if kafka.settings_of(stream).deletes => stream.clone(),
             _ => return self.partitions(topic, Ok(())).await.and(Err(Code::PolicyViolation)),
         };
-        let may_be_behind = before == END || before > kafka.end(&partition)?.cast_signed();
+        let revision = || kafka.jumps(&partition).revision(before.cast_unsigned());
+        let may_be_behind = before == END || revision() > kafka.end(&partition)?;
         if may_be_behind && !kafka.await_written(&partition).await {
             return Err(Code::RequestTimedOut);
         }
         let end = kafka.end(&partition)?;
-        let before = if before == END { end } else { before.cast_unsigned() };
+        let before = if before == END { end } else { revision() };
+        let jumps = kafka.jumps(&partition);
         if before > end {
             return Err(Code::OffsetOutOfRange);
         }
@@ -113,6 +115,6 @@ impl Session {
             let plan = |_: &_| Ok(Some(append.clone()));
             self.change(self.admin_call(), &plan).await.map_err(|fault| fault.code)?;
         }
-        Ok(first)
+        Ok(jumps.start(first..end))
     }
 }

@@ -163,7 +163,7 @@ impl Kafka {
             Some(revisions(region, stream))
         });
         let cut = self.cut(partition, epoch.max(FIRST))?;
-        Ok(cut.or(at_home).map_or(OPEN, u64::cast_signed))
+        Ok(cut.or(at_home).map_or(OPEN, |end| self.jumps(partition).end(end).cast_signed()))
     }
 
     /// Returns the offset after the last record of an epoch, unless more of them can arrive. May wait for the disk.

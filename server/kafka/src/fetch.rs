@@ -8,6 +8,7 @@ use anabranch_base::env::blocking;
 use anabranch_core::Refusal;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::kafka::Code;
+use anabranch_core::topic::Jumps;
 use anabranch_views::moved::Moved;
 use anabranch_views::read::View;
 use futures_util::future::join;
@@ -43,6 +44,8 @@ const EMPTY_BATCH_LATE: Duration = Duration::from_millis(10);
 struct Wanted {
     partition: Partition,
     offset: u64,
+    /// Jumps by which that offset was made dense.
+    jumps: Jumps,
     bytes: usize,
     /// Leader epoch that the client knows.
     epoch: Option<i32>,
@@ -91,7 +94,10 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
         let mut wanted = wire::map(asked.clone(), |topic, partition, (epoch, offset, bytes)| {
             let partition = session.readable(session.topic_named(topic)?, partition)?;
             let offset = u64::try_from(offset).map_err(|_| Code::OffsetOutOfRange)?;
+            let jumps = kafka.jumps(&partition);
+            let offset = jumps.revision(offset);
             Ok(Wanted {
+                jumps,
                 inquiry: session.ahead.of(&partition, offset),
                 partition,
                 offset,
@@ -104,19 +110,27 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
         kafka.note_promises(&mut wanted, is_committed).await;
         let turn = session.pass.account.step().await.map_err(Refusal::from)?;
         let (reader, all, first) = (Arc::clone(&kafka), wanted.clone(), session.fetches);
-        let fetched = blocking(move || reader.fetch_all(all, bytes, first)).await;
+        let mut fetched = blocking(move || reader.fetch_all(all, bytes, first)).await;
         drop(turn);
         // The read may have waited, and found records from after a revocation.
-        if kafka.gateway().renew(&mut session.pass)? {
+        let has_jumped = |one: &Wanted| kafka.jumps(&one.partition) != one.jumps;
+        if kafka.gateway().renew(&mut session.pass)?
+            || wire::entries(&wanted).flatten().any(has_jumped)
+        {
             continue;
         }
         let mut ahead = Vec::new();
         let mut is_held_up = false;
-        for pair in wire::entries(&wanted).zip(wire::entries(&fetched)) {
-            let (Ok(one), Ok((held, _))) = pair else { continue };
+        let outcomes = fetched.iter_mut().flat_map(|(_, partitions)| partitions);
+        for (one, (_, outcome)) in wire::entries(&wanted).zip(outcomes) {
+            let (Ok(one), Ok((held, content))) = (one, outcome) else { continue };
             is_held_up |= one.promised.limit == Some(one.offset);
             if one.offset > held.end.max(one.promised.end) {
                 ahead.push((one.partition.clone(), one.offset));
+            }
+            *held = one.jumps.start(held.clone())..one.jumps.end(held.end);
+            if let Content::Records { batches, .. } = content {
+                Batches::renumber(batches, |first| one.jumps.offset(first));
             }
         }
         session.ahead.follow(&kafka, ahead);

@@ -112,14 +112,15 @@ impl Kafka {
                     shown.lag_is_partial = true;
                     continue;
                 };
-                let open = committed.max(self.first_known(&place))..end;
+                let jumps = self.jumps(&place);
+                let open = jumps.revision(committed).max(self.first_known(&place))..end;
                 let lag = end.saturating_sub(open.start);
                 shown.lag_events += lag;
                 if lag > 0 {
                     waiting.push((offset.asked_ms, place, open));
                 }
                 if is_detailed {
-                    let topic = topic.clone();
+                    let (topic, end) = (topic.clone(), jumps.end(end));
                     let one = kafka_group::Partition { topic, partition, committed, end, lag };
                     shown.partitions.push(one);
                 }

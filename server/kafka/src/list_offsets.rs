@@ -99,7 +99,13 @@ pub(super) async fn list_offsets(session: &mut Session, mut from: In, out: &mut 
                     }
                     _ => kafka.offset_at(&partition, time)?,
                 };
-                Ok((found, kafka.epoch(&partition)))
+                let jumps = kafka.jumps(&partition);
+                let offset = match (time, u64::try_from(found.1)) {
+                    (_, Err(_)) => return Ok((found, kafka.epoch(&partition))),
+                    (LATEST, Ok(end)) => jumps.end(end),
+                    (_, Ok(first)) => jumps.start(first..kafka.end(&partition)?),
+                };
+                Ok(((found.0, offset.cast_signed()), kafka.epoch(&partition)))
             })
         })
     };

@@ -60,7 +60,8 @@ impl Kafka {
                 blocking(move || kafka.end(&partition)).await
             }
         };
-        Ok(next <= end.map_err(|_| Code::CoordinatorLoadInProgress)?.cast_signed())
+        let end = end.map_err(|_| Code::CoordinatorLoadInProgress)?;
+        Ok(u64::try_from(next).map_or(0, |next| self.jumps(partition).revision(next)) <= end)
     }
 
     /// Returns true if a topic of these offsets may have been cut, or was deleted before.
@@ -79,7 +80,16 @@ impl Kafka {
                 let cut = if is_log {
                     let stream =
                         self.state().region(|region| partition_stream(region, &category, nth));
-                    self.cut_in_log(&stream, offset)?
+                    let jumps = self.jumps(&Partition::Log(stream.clone()));
+                    let next = u64::try_from(offset.next).map_or(0, |next| jumps.revision(next));
+                    if jumps.end(next).cast_signed() < offset.next
+                        && offset.next < jumps.offset(next).cast_signed()
+                    {
+                        offset.next = jumps.end(next).cast_signed();
+                    }
+                    self.cut_in_log(&stream, offset, next)?
+                        .filter(|cut| *cut < next)
+                        .map(|cut| jumps.end(cut))
                 } else {
                     let by_time = || self.state().region(Restores::of).epoch_at(offset.asked_ms);
                     let epoch = offset.epoch.or(offset.asked_epoch).unwrap_or_else(by_time);
@@ -93,10 +103,10 @@ impl Kafka {
 
     /// Returns the end of an offset's epoch. Without an epoch, as from 0.2.0, the time of the commit tells: the client cannot
     /// have read a record that was written later.
-    fn cut_in_log(&self, stream: &str, offset: &Offset) -> Result<Option<u64>, Code> {
+    fn cut_in_log(&self, stream: &str, offset: &Offset, next: u64) -> Result<Option<u64>, Code> {
         let state = self.state();
         if state.region(|region| {
-            offset.next > revisions(region, stream).cast_signed()
+            next > revisions(region, stream)
                 && current(region, stream) - deletions(region, stream)
                     < after(region.membership().decided())
         }) {

@@ -2,8 +2,10 @@
 
 use std::ops::Range;
 
+use anabranch_core::event::category;
 use anabranch_core::kafka::kind::{adds_partition, log_partitions};
 use anabranch_core::kafka::{Code, HOLE, topic_stream};
+use anabranch_core::topic::Jumps;
 use anabranch_core::{DecodeError, Dot, ReadOrder};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{BundleRef, PlacedEvent, StoreError};
@@ -70,6 +72,12 @@ impl Partition {
 }
 
 impl Kafka {
+    /// Returns the translation between the offsets of clients and the dense ones in this crate.
+    pub(super) fn jumps(&self, partition: &Partition) -> Jumps {
+        let Partition::Log(stream) = partition else { return Jumps::default() };
+        self.state().region(|region| region.retention().topic(category(stream)).jumps_of(stream))
+    }
+
     /// Returns the offset after the last record that can be read.
     pub(super) fn end(&self, partition: &Partition) -> Result<u64, Code> {
         Ok(match partition {

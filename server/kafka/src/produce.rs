@@ -178,11 +178,12 @@ impl Session {
     /// Acknowledges a batch. Clients count on from its offset, so an unknown one is negative up to the last record.
     pub(super) fn ack(&self, batch: &Checked, offset: Option<u64>) -> Ack {
         let records: usize = batch.parts.iter().map(|part| part.count).sum();
-        let first = self.kafka.first_at_hand(&Partition::Log(batch.stream.clone()));
+        let partition = Partition::Log(batch.stream.clone());
+        let (first, jumps) = (self.kafka.first_at_hand(&partition), self.kafka.jumps(&partition));
         Ack {
-            offset: offset.map_or(-(records as i64), u64::cast_signed),
+            offset: offset.map_or(-(records as i64), |offset| jumps.offset(offset).cast_signed()),
             append_time: -1,
-            first: first.map_or(-1, u64::cast_signed),
+            first: first.map_or(-1, |first| jumps.end(first).cast_signed()),
         }
     }
 

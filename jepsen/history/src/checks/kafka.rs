@@ -15,6 +15,9 @@ use std::time::Duration;
 
 use super::Verdict;
 
+/// Distance by which offsets jump at the successor of a lost home.
+const JUMP: i64 = 1_000_000_000_000;
+
 /// Topic and number of a partition.
 pub type Partition = (String, i32);
 /// One item for each of some partitions.
@@ -192,6 +195,7 @@ fn offsets(told: &Told) -> (Verdict, Logs<'_>) {
         };
         let mut due = *from;
         for (offset, _) in records {
+            due += (offset / JUMP - due / JUMP).max(0) * JUMP;
             verdict.check(due <= *offset && (due..*offset).all(is_hole), || {
                 format!("{region} gave offset {offset} of {partition:?} instead of {due}")
             });

@@ -2,14 +2,15 @@
 
 use bytes::Bytes;
 
-use super::kind::{applied, declaration, declaring_stream};
+use super::kind::{applied, declaration, declaring_stream, log_partitions};
 use super::{PARTITION_ADDED, PARTITIONS_MAX, topic_stream};
 use crate::event::{Event, Request};
+use crate::id::RegionName;
 use crate::refusal::Invalid;
 use crate::region::Region;
 use crate::retention::TOMBSTONED;
 use crate::submission::{Expectation, Expected, Submission};
-use crate::topic::{Configs, Topic};
+use crate::topic::{Configs, Loss, Topic};
 
 /// Number of partitions of a category topic that follows a deleted log topic.
 const CATEGORY_PARTITIONS: u32 = 8;
@@ -73,9 +74,31 @@ impl Shape {
     /// Returns the append that deletes the topic with its records and settings.
     pub fn deletion(&self) -> Submission {
         let life = self.topic.life.saturating_add(1);
-        let next = Topic { life, retired: self.added, ..self.topic.with(Configs::new()) };
+        let next = Topic {
+            life,
+            retired: self.added,
+            losses: Vec::new(),
+            ..self.topic.with(Configs::new())
+        };
         let closed = self.streams().map(|stream| Event::bare(stream, TOMBSTONED, Bytes::new()));
         self.append(closed.chain([next.event(&self.category)]).collect(), [])
+    }
+
+    /// Returns the event that lets the offsets jump, if a `lost` region is the home of a log topic, and they do not jump yet.
+    pub fn loss(region: &Region, category: &str, lost: &[&RegionName]) -> Option<Event> {
+        let home = region
+            .homes()
+            .of(&topic_stream(category))
+            .filter(|home| lost.contains(&&home.region))?;
+        log_partitions(region, category).filter(|_| region.has_safe_defaults())?;
+        let shape = Self::of(region, category);
+        if shape.topic.losses.iter().any(|one| one.epoch == home.epoch) {
+            return None;
+        }
+        let mut next = shape.topic.with(shape.topic.configs.clone());
+        let ends = shape.streams().map(|stream| applied(region, &stream)).collect();
+        next.losses.push(Loss { epoch: home.epoch, ends });
+        Some(next.event(category))
     }
 
     /// Returns the append that makes it a category topic, if it has no records.

@@ -94,7 +94,8 @@ fn check_topic(region: &Region, category: &str, event: &Event) -> Result<(), Ref
     if topic.announced > PARTITIONS_MAX {
         return refuse(format!("a topic has at most {PARTITIONS_MAX} partitions"));
     }
-    if topic.settings.removes_records() && region.has_aggregates(category) {
+    let is_changed = topic.configs != region.retention().topic(category).configs;
+    if is_changed && topic.settings.removes_records() && region.has_aggregates(category) {
         return refuse(format!("category {category} has aggregates, which need all events"));
     }
     Ok(())

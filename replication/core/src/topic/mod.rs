@@ -2,8 +2,10 @@
 //!
 //! Source: docs/adr/0044-topics.md.
 
+mod jumps;
 mod settings;
 
+pub use jumps::{JUMP, Jumps, Loss};
 pub use settings::{Configs, KNOWN, MIN_REGIONS, Settings, Values};
 
 use serde::{Deserialize, Serialize};
@@ -32,6 +34,9 @@ pub struct Topic {
     pub announced: u32,
     /// Settings that were given.
     pub configs: Configs,
+    /// Homes that were lost in this life, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<Loss>,
     /// Meaning of `configs`. Only [`read`](Self::read) fills it in.
     #[serde(skip)]
     pub settings: Settings,

@@ -4,6 +4,7 @@ use anabranch_core::RegionName;
 use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::class::is_pattern;
 use anabranch_core::event::{Event, category};
+use anabranch_core::kafka::Shape;
 use anabranch_core::region::Region;
 use futures_util::future::join_all;
 
@@ -119,14 +120,19 @@ impl Procedure<'_> {
         Ok(())
     }
 
-    /// Returns the next events that take something over. Homes come first, because only the home of a counter
-    /// can append to it.
+    /// Returns the next events that take something over. The offsets of a topic jump before it gets a record, and
+    /// homes come before rights, because only the home of a counter can append to it.
     fn to_take(&self, state: &Region, take_rights: bool) -> Result<Vec<Event>, ChangeError> {
         let members = state.membership();
         let Some(heir) = members.heir(self.region) else { return Ok(Vec::new()) };
         let estate = members.estate(self.region);
         let releases = estate.iter().flat_map(|sealed| state.releases(sealed, self.own));
-        let mut events: Vec<_> = releases.take(AT_ONCE).map(|release| release.event()).collect();
+        let categories = state.homes().categories();
+        let losses = categories.filter_map(|(name, _)| Shape::loss(state, name, &estate));
+        let mut events = Vec::from_iter(losses.take(AT_ONCE));
+        if events.is_empty() {
+            events.extend(releases.take(AT_ONCE).map(|release| release.event()));
+        }
         events.extend(
             estate
                 .iter()

@@ -49,6 +49,15 @@ impl Batches {
         Self { bytes: vec![0; HEAD_BYTES], head: Some(head), records: 0 }.finish(end)
     }
 
+    /// Replaces the first offset of each finished batch. The checksum does not cover it.
+    pub(crate) fn renumber(mut batches: &mut [u8], offset_of: impl Fn(u64) -> u64) {
+        while let Some((first, rest)) = batches.split_first_chunk_mut() {
+            *first = offset_of(u64::from_be_bytes(*first)).to_be_bytes();
+            let (length, rest) = rest.split_first_chunk_mut().expect("a batch has a length");
+            batches = &mut rest[u32::from_be_bytes(*length) as usize..];
+        }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.len()
     }
