@@ -9,6 +9,7 @@ use std::time::Duration;
 use anabranch_core::atlas::access::FORGOTTEN;
 use anabranch_core::refusal::WriteLost;
 use anabranch_core::subject::{STREAM_PREFIX, SUBJECT};
+use anabranch_core::system::is_marker;
 use anabranch_core::{Cursor, ReadOrder, SessionToken};
 use anabranch_proto::v1::WorkerProblem;
 use futures_util::{FutureExt, TryStreamExt};
@@ -223,6 +224,9 @@ impl<'a, M: ReadModel> Follower<'a, M> {
                 self.apply_alone(event).await?;
             }
             self.of.monitor.count_parked(self.rows.dead_letters().await?);
+        }
+        for marker in events.iter().filter(|event| is_marker(&event.kind)) {
+            self.rows.erase_errors(&marker.stream).await?;
         }
         self.rows.commit().await?;
         self.place = new;

@@ -224,6 +224,16 @@ impl<'a, D: Database> Rows<'a, D> {
         self.db.query(&insert).await.map(drop)
     }
 
+    /// Empties the errors in a deleted stream, because an error may quote its event.
+    pub(super) async fn erase_errors(&mut self, stream: &str) -> Result<(), D::Error> {
+        let update = format!(
+            "UPDATE anabranch_dead_letters SET error = '' WHERE projection = '{}' AND stream = {}",
+            self.of.name,
+            literal(stream)
+        );
+        self.db.query(&update).await.map(drop)
+    }
+
     /// Deletes the dead letters of lost events, which would be parked twice if they came back.
     pub(super) async fn unpark(&mut self, lost: &WriteLost) -> Result<(), D::Error> {
         let origin = format!("{}:", lost.first.origin);

@@ -122,6 +122,11 @@ export class EventCopy<C extends Connection> extends Copy<C> {
   private *apply(events: Event[], failures: Failed[]): Steps {
     const personal = !this.options.forget && events.find(({ metadata }) => "$subject" in metadata && !("$forgotten" in metadata));
     if (personal) throw new CannotForget(described(personal), personal);
+    yield* this.applyBatch(events, failures);
+    yield* this.rows.eraseErrors(this.db, events);
+  }
+
+  private *applyBatch(events: Event[], failures: Failed[]): Steps {
     if ((this.options.onError ?? "stop") === "stop") return yield* this.applyAll(events);
     // A savepoint for each event is slow, so only a batch that has failed gets them.
     if (!(yield* this.attempt(events))) return;

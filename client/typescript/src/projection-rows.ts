@@ -96,6 +96,15 @@ export class Rows {
     yield* db.change(insert, this.name, dotText(event.dot!), event.revision, ...texts);
   }
 
+  /** Empties the errors in the streams that these events delete, because an error may quote its event. */
+  *eraseErrors(db: Database, events: Event[]): Steps {
+    const markers = events.filter(({ type }) => type === "$stream-deleted" || type === "$stream-tombstoned");
+    const update = "UPDATE anabranch_dead_letters SET error = '' WHERE projection = ? AND stream = ?";
+    for (const { stream } of markers.length > 0 && (yield* db.hasTable("anabranch_dead_letters")) ? markers : []) {
+      yield* db.change(update, this.name, stream);
+    }
+  }
+
   /** Deletes the dead letters of lost events, which would be parked twice if they came back. */
   *unpark(db: Database, lost: LostEvents[]): Steps {
     const remove =

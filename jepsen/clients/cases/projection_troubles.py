@@ -74,6 +74,9 @@ def an_error_names_its_event_and_can_be_skipped_or_parked(bench: Bench, kind: st
     assert letters[0] == (parking.name, dot, stream, 0, "Bad", "ZeroDivisionError: secret isn't 100%? ?"), letters
     assert [each[4] for each in letters] == ["Bad", "Bad", "BadSql"] and letters[1][5] == "ZeroDivisionError", letters
     eventually("the dead letters are reported", lambda: (seen := bench.reported(parking)) and seen.parked == 3)
+    bench.client.delete(stream)
+    errors = "SELECT error FROM anabranch_dead_letters WHERE type = 'Bad'"
+    eventually("the deletion erases the errors", lambda: tables.ask(errors) == [("",), ("",)])
     parking.do("stop")
     eventually("a stopped copy leaves", lambda: not bench.reported(parking))
     parking.do("rebuild")

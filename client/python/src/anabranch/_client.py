@@ -74,6 +74,12 @@ class Client:
         # If two processes had the same producer, the appends of one would count as retries of the other.
         self._idle_producers: PerProcess[list[events_pb2.Producer]] = PerProcess(list)
 
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
     def close(self) -> None:
         """Closes the connections, which the clients from `with_session` and `in_region` share."""
         for region in self._calls.regions.all:

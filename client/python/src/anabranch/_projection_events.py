@@ -141,6 +141,10 @@ class EventCopy(Copy):
         """Applies a batch, and adds the events that it has left out to `failures`."""
         if not self._options.forget and (event := next(filter(_has_subject, events), None)):
             raise CannotForget(_described(event), event)
+        self._apply_batch(events, failures)
+        self._rows.erase_errors(self._db, events)
+
+    def _apply_batch(self, events: list[Event], failures: list[Failed]) -> None:
         if self._options.on_error == "stop":
             return self._apply_all(events)
         # A savepoint for each event is slow, so only a batch that has failed gets them.

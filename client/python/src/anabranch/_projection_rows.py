@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from ._dots import Dot, LostEvents
 from ._projection_database import Database
-from ._types import Event
+from ._types import MARKERS, Event
 
 FORGOTTEN = "$forgotten"
 CURSORS = "CREATE TABLE IF NOT EXISTS anabranch_cursors (name TEXT PRIMARY KEY, cursor TEXT NOT NULL)"
@@ -97,6 +97,13 @@ class Rows:
             " VALUES (?, ?, ?, ?, ?, ?)"
         )
         db.change(insert, self.name, dot_text(event), event.revision, *texts)
+
+    def erase_errors(self, db: Database, events: list[Event]) -> None:
+        """Empties the errors in the streams that these events delete, because an error may quote its event."""
+        deleted = {event.stream for event in events if event.type in MARKERS}
+        update = "UPDATE anabranch_dead_letters SET error = '' WHERE projection = ? AND stream = ?"
+        for stream in deleted if deleted and db.has_table("anabranch_dead_letters") else ():
+            db.change(update, self.name, _storable(stream))
 
     def unpark(self, db: Database, lost: list[LostEvents]) -> None:
         """Deletes the dead letters of lost events, which would be parked twice if they came back."""

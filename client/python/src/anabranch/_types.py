@@ -77,6 +77,9 @@ class NewEvent:
             object.__setattr__(self, "tags", texts("tags", self.tags))
 
 
+MARKERS = ("$stream-deleted", "$stream-tombstoned")
+
+
 def event(
     stream: str, type: str | object, data: Any = ..., *, metadata: Mapping[str, str] | None = None,
     id: UUID | None = None, subject: str | EllipsisType = ..., tags: Sequence[str] = (),

@@ -19,13 +19,12 @@ from . import _cancel
 from ._client import Client
 from ._errors import ConditionFailed
 from ._query import Condition, EventQuery, QueryItem
-from ._types import Event, Login, NewEvent, Tls
+from ._types import MARKERS, Event, Login, NewEvent, Tls
 
 __all__ = ["Factory", "Recorder"]
 
 # The store sorts tags. This key of the metadata has their places in that order, if they were given in another one.
 _TAG_ORDER = "tag-order"
-_MARKERS = ("$stream-deleted", "$stream-tombstoned")
 
 
 class Recorder(api.DCBRecorder):
@@ -48,7 +47,7 @@ class Recorder(api.DCBRecorder):
             read = self.client.read(
                 self._query(query), from_revision=after or None, limit=limit + 1 if limit else 0, payloads_required=True
             )
-            events = list(islice((_sequenced(each) for each in read if each.type not in _MARKERS), limit))
+            events = list(islice((_sequenced(each) for each in read if each.type not in MARKERS), limit))
         positions = [each.revision + 1 for each in newest] + [each.position for each in events[-1:]]
         return SimpleDCBReadResponse(iter(events), max(positions, default=None))
 
@@ -81,7 +80,7 @@ class Recorder(api.DCBRecorder):
         if not events or events[0].revision < position:
             return cursor
         # Without a cursor, the store would not count the deletion.
-        if for_condition and events[0].type in _MARKERS:
+        if for_condition and events[0].type in MARKERS:
             raise IntegrityError(f"{self.stream} was deleted after position {position}")
         return None
 
@@ -93,7 +92,7 @@ class _Subscription(api.DCBSubscription[Recorder]):
         batches = recorder.client.follow(recorder._query(query), cursor=recorder._cursor(after), payloads_required=True)
         self._events: Iterator[Event] = (
             each for batch in batches for each in batch.events
-            if each.revision >= (after or 0) and each.type not in _MARKERS
+            if each.revision >= (after or 0) and each.type not in MARKERS
         )
 
     def stop(self) -> None:
