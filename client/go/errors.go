@@ -93,7 +93,7 @@ type RegionsShortError struct {
 
 func (e *RegionsShortError) Error() string {
 	if len(e.Missing) > 0 {
-		return fmt.Sprintf("anabranch: the change is stored and still on its way, but it is not in force yet; missing: %v", e.Missing)
+		return fmt.Sprintf("anabranch: the change is stored and still on its way, but it is not in force yet everywhere; missing: %v", e.Missing)
 	}
 	return fmt.Sprintf("anabranch: written, but so far only in %d of the requested regions", e.Appended.Regions)
 }

@@ -497,14 +497,10 @@ async fn parts(
     let data_dir = config.data_dir.clone();
     let storage = Arc::clone(&environment.storage);
     let (checkpoints, opened) = blocking(move || storage.checkpoints(&data_dir)).await?;
-    if let Opened::MovedAside { to, reason } = opened {
-        let to = to.display();
-        tracing::warn!(
-            %to,
-            reason,
-            "the store of states was damaged and has been moved; states are rebuilt from the log"
-        );
+    if let Opened::Removed { reason } = opened {
+        tracing::warn!(reason, "the store of states was damaged; states are rebuilt from the log");
     }
+    let files_of_states = checkpoints.beside();
     let (disk, checkpoints) = match at_rest {
         Some(at_rest) => {
             let states = at_rest.states(checkpoints.beside());
@@ -530,6 +526,7 @@ async fn parts(
         states: Arc::new(
             SharedStates::over(checkpoints.beside()).caching(config.sizes().views.bytes()),
         ),
+        files_of_states,
         checkpoints,
         storage: Arc::clone(&environment.storage),
         net: Arc::clone(&environment.net),

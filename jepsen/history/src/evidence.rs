@@ -57,7 +57,7 @@ impl From<Event> for Seen {
     fn from(event: Event) -> Self {
         let mark = event.metadata.get(content::MARK).and_then(|text| Mark::parse(text));
         let id = shape::name(event.id(), &event.metadata);
-        let says = Said::of(id, &event.kind, &event.payload);
+        let says = Said::of(id, &event);
         let is_marked =
             event.kind == rights::EVENT_TYPE && event.metadata.contains_key(rights::MARK);
         let intact = mark.is_some_and(|mark| {

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use anabranch_client::Event;
 use anabranch_client::EventId;
 use anabranch_core::aggregate::{self, Action, Operation, Operations};
 use anabranch_core::atlas::members;
@@ -71,9 +72,12 @@ impl Said {
     /// Returns the message of a workload event to the store, or `None` if the store does not read the event.
     ///
     /// Returns `None` for definitions too: their content follows from the event's name.
-    pub fn of(id: EventId, kind: &str, payload: &[u8]) -> Option<Self> {
+    pub fn of(id: EventId, Event { kind, payload, metadata, .. }: &Event) -> Option<Self> {
+        let kind = &**kind;
         if kind.starts_with(OF_GROUP) {
-            return Record::read(kind, payload).ok().map(Self::of_group);
+            return Record::read(kind, payload)
+                .ok()
+                .map(|record| Self::of_group(record, metadata.contains_key("delay-ms")));
         }
         // Regions write votes by themselves. They also write the events that pass rights and homes on.
         let read = match Class::of(Name::of(id).writer) {
@@ -91,12 +95,10 @@ impl Said {
         Some(Self { kind: kind.to_owned(), payload: payload.to_owned() })
     }
 
-    fn of_group(record: Record) -> Self {
+    fn of_group(record: Record, is_delayed: bool) -> Self {
         let settled = if let Record::Settled(settled) = record { settled } else { Vec::new() };
         let dots = settled.iter().filter_map(|(receipt, outcome)| match outcome {
-            Outcome::Retry(reason) => {
-                (reason == DELAYED).then(|| format!("{DELAYED}{}", receipt.dot))
-            }
+            Outcome::Retry(_) => is_delayed.then(|| format!("{DELAYED}{}", receipt.dot)),
             Outcome::Done | Outcome::Park(_) => Some(receipt.dot.to_string()),
         });
         let dots: Vec<_> = dots.collect();

@@ -1,7 +1,7 @@
 //! Reads the log of a node as the oracle needs it: with the events that readers no longer see.
 
 use anabranch_core::Seq;
-use anabranch_core::retention::Deleted;
+use anabranch_core::purge::Garbage;
 use anabranch_history::checks::deletion::Stored;
 use anabranch_log::index::Direction;
 use anabranch_log::store::Store;
@@ -10,11 +10,11 @@ use anyhow::ensure;
 /// Number of events in one read.
 const PAGE: usize = 512;
 
-/// Returns the events before the position `end`. `deleted` is what the node believes to be deleted.
+/// Returns the events before the position `end`. `garbage` has what the node believes to be deleted.
 ///
 /// # Errors
 /// The log is damaged, purged, or shorter.
-pub fn read(store: &Store, deleted: &Deleted, end: u64) -> anyhow::Result<Vec<Stored>> {
+pub fn read(store: &Store, garbage: &Garbage, end: u64) -> anyhow::Result<Vec<Stored>> {
     ensure!(store.purged().is_empty(), "the log is purged");
     let mut log = Vec::new();
     while (log.len() as u64) < end {
@@ -29,8 +29,8 @@ pub fn read(store: &Store, deleted: &Deleted, end: u64) -> anyhow::Result<Vec<St
                 dot: one.dot(),
                 stamp: one.stamp(),
                 held,
-                is_deleted: deleted.has(&one.event.stream, one.origin(), one.seq()),
-                is_closed: deleted.is_tombstoned(&one.event.stream),
+                is_deleted: garbage.is_deleted(&one.event.stream, one.origin(), one.seq()),
+                is_closed: garbage.deleted().is_tombstoned(&one.event.stream),
                 event: one.event,
             }
         }));

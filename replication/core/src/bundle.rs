@@ -31,7 +31,7 @@ use bytes::Bytes;
 pub use crate::chain::Chain;
 use crate::codec::{DecodeError, Put, Reader, SliceReader};
 use crate::context::Context;
-use crate::event::{EventRef, EventView, Request, RequestRef};
+use crate::event::{EventRef, EventView, Request, RequestRef, Rest};
 use crate::fingerprint;
 use crate::id::{Dot, Origin, ProducerId, Seq};
 use crate::signature::{Signature, SignedHead};
@@ -202,8 +202,12 @@ impl Bundle {
         Ok(Self { header, chain, body, encoded, signature })
     }
 
-    /// Returns the bundle with a stub for each event that `goes`, and the bytes that these events had, if there are any.
-    pub(crate) fn with_stubs(&self, goes: impl Fn(&EventRef<'_>) -> bool) -> Option<(Self, usize)> {
+    /// Returns the bundle with only the `rest` of each event that has one, and the bytes that these events had, if there are any.
+    pub(crate) fn with_rests(
+        &self,
+        rest: impl Fn(&EventRef<'_>) -> Option<Rest>,
+    ) -> Option<(Self, usize)> {
+        let goes = |event: &EventRef<'_>| rest(event).is_some();
         let requests = self.look();
         let events = requests.iter().flat_map(|request| &request.events);
         let bytes = events
@@ -217,8 +221,8 @@ impl Bundle {
         let mut out = self.header.encode(if resident { COMPACTED | RESIDENT } else { COMPACTED });
         let head_len = out.len();
         for request in &requests {
-            let stub = |event: &EventRef<'_>| goes(event).then(|| event.fingerprint(seed));
-            request.encode_compacted(self.stamp(), stub, &mut out);
+            let rest = |event: &EventRef<'_>| Some((rest(event)?, event.fingerprint(seed)));
+            request.encode_compacted(self.stamp(), rest, &mut out);
         }
         let compacted = Self::rewritten(out, head_len, self.chain);
         // The signature still proves the chain hash, though not these bytes.

@@ -17,7 +17,6 @@ use crate::digest::Digest;
 use crate::event::{Labels, Request};
 use crate::format::Format;
 use crate::id::{Incarnation, Origin, RegionName};
-use crate::retention::Deleted;
 use crate::signing::Secret;
 use crate::stamp::Stamp;
 
@@ -327,21 +326,6 @@ impl Command {
             end += placed.encoded_len();
             end
         })
-    }
-
-    /// Replaces deleted events by stubs ([`Bundle::compacted`]). Returns the bytes that these events had.
-    pub fn compact(&mut self, deleted: &Deleted, give_way: &dyn Fn()) -> usize {
-        let bundles = match self {
-            Self::Local { placed, .. } => std::slice::from_mut(placed),
-            Self::Import { bundles, .. } => bundles,
-            _ => return 0,
-        };
-        let compact = |placed: &mut PlacedBundle| {
-            let (bundle, bytes) = placed.bundle.compacted(deleted, give_way)?;
-            placed.bundle = bundle;
-            Some(bytes)
-        };
-        bundles.iter_mut().filter_map(compact).sum()
     }
 
     /// Returns the regional position of the command's first event, if it has any.

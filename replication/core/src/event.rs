@@ -49,6 +49,22 @@ pub struct Event {
 /// Type of the events that Kafka's producers write.
 pub(crate) const KAFKA_RECORD: &str = "KafkaRecord";
 
+/// Beginning of the names of the streams of timers.
+pub(crate) const TIMER_PREFIX: &str = "$timer-";
+/// Type of the events that change the rights to bounded counters.
+pub(crate) const RIGHTS_TYPE: &str = "$rights";
+/// Metadata key that marks these events. Its value is empty, unless the event is [`Rest::Rights`].
+pub(crate) const RIGHTS_MARK: &str = "$counters";
+
+/// Part of an event that compaction leaves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Rest {
+    /// See [`EventRef::is_stub`].
+    Stub,
+    /// A change of rights with this payload. The value of its mark is the former fingerprint, in hex.
+    Rights(String),
+}
+
 /// Reason why reading these bytes again cannot fail.
 const READ_BEFORE: &str = "read once when the event was decoded";
 
@@ -192,7 +208,7 @@ impl<'a> EventRef<'a> {
     }
 
     /// Returns true if compaction has left only the stream and the id. The payload is then the event's fingerprint.
-    /// In a system stream, the type and the metadata stay too.
+    /// In a system stream, the type stays too, and so does the metadata of all but a timer.
     pub fn is_stub(&self) -> bool {
         self.encoded[0] & IS_STUB != 0
     }
@@ -204,9 +220,38 @@ impl<'a> EventRef<'a> {
         {
             return Fingerprint(u128::from_le_bytes(kept));
         }
+        if let Some(kept) = self.kept_print() {
+            return kept;
+        }
         // An odd multiplier makes seeds of neighbouring seqs differ in many bits.
         let seed = origin_seed ^ self.seq.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Fingerprint(xxh3_128_with_seed(self.withheld_form(), seed))
+    }
+
+    #[inline]
+    fn kept_print(&self) -> Option<Fingerprint> {
+        kept_print(self.kind, self.metadata)
+    }
+
+    /// Returns a change of rights with another payload, and another value of its mark.
+    fn with_rights(&self, payload: String, mark: String) -> Event {
+        let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+        let mut metadata = BTreeMap::from_iter(self.metadata().map(owned));
+        metadata.entry(RIGHTS_MARK.to_owned()).and_modify(|value| *value = mark);
+        Event {
+            id: self.id,
+            metadata,
+            ..Event::bare(self.stream.into(), self.kind, payload.into())
+        }
+    }
+
+    fn encode_rest(&self, rest: Rest, print: Fingerprint, stamp: Stamp, out: &mut Vec<u8>) {
+        match rest {
+            Rest::Stub => self.encode_stub(print, stamp, out),
+            Rest::Rights(payload) => {
+                self.with_rights(payload, format!("{:032x}", print.0)).encode(out)
+            }
+        }
     }
 
     /// Returns true if the event has an id or is a Kafka record, and its own time was in the future at `stamp`. Its stub tells
@@ -227,7 +272,7 @@ impl<'a> EventRef<'a> {
         stub.put_slice_with_len(self.stream.as_bytes());
         if self.stream.starts_with('$') {
             stub.put_slice_with_len(self.kind.as_bytes());
-            stub.put(self.metadata);
+            stub.put(if self.stream.starts_with(TIMER_PREFIX) { &[0] } else { self.metadata });
         } else {
             // No type, and none of the event's metadata.
             stub.put_byte(0);
@@ -289,6 +334,22 @@ impl EventView {
         self.encoded[0] & IS_STUB != 0
     }
 
+    /// Returns true if compaction has removed the payload, or a part of it.
+    pub fn is_compacted(&self) -> bool {
+        self.is_stub() || kept_print(&self.kind, &self.metadata).is_some()
+    }
+
+    /// Returns a change of rights as if it had been written with this payload.
+    pub(crate) fn with_rights(&self, payload: String) -> Self {
+        let event = EventRef::read(&self.encoded, self.seq).expect(READ_BEFORE);
+        let event = event.with_rights(payload, String::new());
+        let mut encoded = Vec::new();
+        event.encode_head(0, &mut encoded);
+        encoded.put(&event.payload);
+        let encoded = Bytes::from(encoded);
+        EventRef::read(&encoded, self.seq).expect("it was just encoded").view(&encoded)
+    }
+
     /// Returns the time and region that the event names in its metadata.
     pub fn happened(&self) -> Happened<'_> {
         Happened::read(pairs(&self.metadata))
@@ -308,6 +369,16 @@ impl EventView {
     pub(crate) fn keys_after(&self, prefix: &'static str) -> impl Iterator<Item = (&str, &[u8])> {
         keys_after(&self.metadata, prefix)
     }
+}
+
+/// Returns the former fingerprint of a [`Rest::Rights`].
+#[inline]
+fn kept_print(kind: &str, metadata: &[u8]) -> Option<Fingerprint> {
+    if kind != RIGHTS_TYPE {
+        return None;
+    }
+    let (_, hex) = pairs(metadata).find(|(key, value)| *key == RIGHTS_MARK && value.len() == 32)?;
+    u128::from_str_radix(hex, 16).ok().map(Fingerprint)
 }
 
 /// Returns the rest of each key that begins with `prefix`, and its value. Unlike [`pairs`], it skips all other texts unread.

@@ -350,6 +350,8 @@ bugs! {
     DeletionsNotInCheckpoint = "deletions-not-in-checkpoint",
     /// An append passes a tombstone that is on its way (law of deletion).
     TombstoneOnItsWayMissed = "tombstone-on-its-way-missed",
+    /// An event that arrives after a concurrent tombstone stays (the law of deletion).
+    EventOutlivesTombstone = "event-outlives-tombstone",
     /// Compaction removes a tombstone that is deleted itself, so its stream opens again (law of deletion).
     MarkersCompacted = "markers-compacted",
     /// Each region keeps the events that came last there, so together they keep too few (law of deletion).

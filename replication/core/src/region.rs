@@ -228,7 +228,7 @@ pub struct Region {
     residency: Rules,
     access: Access,
     signatures: Signatures,
-    twins: Twins,
+    twins: Arc<Twins>,
     /// Place up to which the global order is known to be complete. It only rises.
     watermark: Stamp,
     /// Newest change of the members after which no region was parked and every member's word counted.
@@ -477,6 +477,9 @@ impl Region {
                     self.take_in_of_the_store(bundle, &event.as_applied());
                     self.take_in_rights(bundle, event, request.producer.as_ref(), nth);
                 }
+                if !own {
+                    self.retention.take_imported(bundle.origin(), event);
+                }
                 last_revisions.note(stream, before, revision);
                 if let Some(id) = event.id
                     && !planted::is(Bug::EventIdsForgotten)
@@ -548,7 +551,7 @@ impl Region {
                     self.residency.take(rule, bundle.stamp(), dot);
                 }
             }
-            Some(Retention) => self.retention.take(bundle, event),
+            Some(Retention) => self.retention.take(bundle, event, &self.frontier),
             Some(Topic(of)) if event.stream.starts_with(crate::topic::PREFIX) => {
                 self.retention.take_topic(of, bundle.stamp(), dot, event.payload);
             }
@@ -566,7 +569,7 @@ impl Region {
 
     fn take_in_by_type(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
         if retention::is_marker(event.kind) {
-            self.retention.take(bundle, event);
+            self.retention.take(bundle, event, &self.frontier);
         } else if let Some(version) = Versions::declared(event.stream, event.kind, event.payload) {
             self.versions.take(event.stream, version);
         }
@@ -823,14 +826,19 @@ impl Region {
         self.requests.may_forget()
     }
     /// Returns the events that a retry has written in several regions.
-    pub fn twins(&self) -> &Twins {
+    pub fn twins(&self) -> &Arc<Twins> {
         &self.twins
+    }
+    /// Returns true if this event of `stream` is deleted, or is the twin of one that is.
+    #[inline]
+    pub fn is_deleted(&self, stream: &str, origin: &Origin, seq: Seq) -> bool {
+        self.retention().deleted().has_with(&self.twins, stream, origin, seq)
     }
     /// Notes that `later`, with this revision in its stream, is a copy of `earlier`. The caller has compared them in the log.
     pub fn pair(&mut self, earlier: Twin, later: Twin, stream: &str, revision: u64) {
         assert!(earlier.position < later.position, "a copy follows its twin");
         assert!(self.frontier.covers_dot(&later.dot), "twins are applied");
-        self.twins.pair(earlier, later, stream, revision);
+        Arc::make_mut(&mut self.twins).pair(earlier, later, stream, revision);
     }
     /// Returns the seconds since 1970 in which the remembered requests are stamped, in rising order. Looks at all requests.
     pub fn busy_seconds(&self) -> Vec<u64> {

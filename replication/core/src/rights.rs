@@ -25,7 +25,7 @@ use crate::aggregate::{
 };
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
-use crate::event::{Event, EventRef};
+use crate::event::{Event, EventRef, EventView, RIGHTS_MARK};
 use crate::id::{Dot, RegionName};
 use crate::stamp::Stamp;
 use crate::system::is_marker;
@@ -35,7 +35,7 @@ pub const EVENT_TYPE: &str = RIGHTS_TYPE;
 /// Metadata key of the events that count by the rules of format 4: copies count once, other fields may
 /// change in the same event, and a deletion ends counters. Earlier releases have applied the other events
 /// without these rules, and their snapshots cannot be corrected.
-pub const MARK: &str = "$counters";
+pub const MARK: &str = RIGHTS_MARK;
 
 /// Returns true if an event changes rights or deletes its stream, and has [`MARK`].
 pub fn is_marked(event: &EventRef<'_>) -> bool {
@@ -53,11 +53,20 @@ pub(crate) fn only_moves(event: Written<'_>) -> bool {
 }
 
 /// Returns the payload of a change of rights without its operations on other fields, if it has some.
-pub fn without_other_fields(payload: &[u8]) -> Option<String> {
+pub(crate) fn without_other_fields(payload: &[u8]) -> Option<String> {
     let mut sent = Operations::from_json(payload).ok()?;
     let all = sent.operations.len();
     sent.operations.retain(|one| one.action.is_about_rights());
     (sent.operations.len() < all).then(|| sent.to_json())
+}
+
+/// Returns a deleted change of rights as readers get it, before and after compaction.
+pub fn once_deleted(event: EventView) -> EventView {
+    let kept = || String::from_utf8(event.payload.to_vec()).ok().filter(|_| event.is_compacted());
+    match without_other_fields(&event.payload).or_else(kept) {
+        Some(payload) => event.with_rights(payload),
+        None => event,
+    }
 }
 
 /// The parts of an event that rights depend on.

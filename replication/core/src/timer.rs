@@ -21,7 +21,7 @@ use crate::subject::SUBJECT;
 use crate::system::is_marker;
 
 /// Beginning of the names of these streams.
-pub const PREFIX: &str = "$timer-";
+pub const PREFIX: &str = crate::event::TIMER_PREFIX;
 /// Type of the record that holds the event.
 pub const SCHEDULED: &str = "TimerScheduled";
 /// Type of the record that is appended with the event.

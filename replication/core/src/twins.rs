@@ -62,6 +62,18 @@ impl Twins {
         self.copies.get(origin).is_some_and(|copies| copies.range(seqs).next().is_some())
     }
 
+    /// Returns the streams that have copies.
+    pub(crate) fn streams(&self) -> impl Iterator<Item = &str> {
+        self.streams.keys().map(|stream| &**stream)
+    }
+
+    /// Returns the copies of each event of a stream that has several.
+    pub fn in_stream(&self, stream: &str) -> impl Iterator<Item = &[Twin]> {
+        let later = self.streams.get(stream).into_iter().flat_map(|of| &of.later);
+        let events = later.map(|dot| self.copies_of(&dot.origin, dot.seq));
+        BTreeMap::from_iter(events.filter_map(|all| Some((&all.first()?.dot, all)))).into_values()
+    }
+
     /// Returns the revision after the last event that a reader gets of a stream with this many events.
     pub fn shown_end(&self, stream: &str, events: u64) -> u64 {
         let run = self.streams.get(stream).map(|of| &of.run);
@@ -70,13 +82,10 @@ impl Twins {
 
     /// Returns the number of copies in a stream that outlive the deletion of a cut, but that no reader gets.
     pub fn hidden_beyond(&self, stream: &str, cut: &Context) -> u64 {
-        let later = self.streams.get(stream).into_iter().flat_map(|of| &of.later);
-        let events = later.map(|dot| self.copies_of(&dot.origin, dot.seq));
-        let events = BTreeMap::from_iter(events.filter_map(|all| Some((&all.first()?.dot, all))));
         let hidden = |all: &[Twin]| {
             all.iter().filter(|twin| !cut.covers_dot(&twin.dot)).count().min(all.len() - 1)
         };
-        events.into_values().map(hidden).sum::<usize>() as u64
+        self.in_stream(stream).map(hidden).sum::<usize>() as u64
     }
 
     /// The copies of a stream must come in the order of their revisions.

@@ -316,7 +316,6 @@ impl Reads {
             runs: request.runs,
             payloads_required: request.payloads_required.unwrap_or(true),
             with_copies: request.with_copies,
-            is_for_transfer: request.with_sources,
             heartbeat,
         };
         spec.check().map_err(of_read)?;

@@ -12,7 +12,7 @@ use anabranch_core::signing::Scheme;
 use anabranch_core::{RegionName, ShardId};
 use anabranch_gossip::{Gossip, LiveTls};
 use anabranch_log::LogOptions;
-use anabranch_log::derived::Checkpoints;
+use anabranch_log::derived::{Checkpoints, States};
 use anabranch_log::disk::Disk;
 use anabranch_raft::{Identity, Node, Timings};
 use anabranch_views::states::SharedStates;
@@ -91,6 +91,8 @@ pub struct ShardParts {
     pub checkpoints: Arc<dyn Checkpoints>,
     /// States of aggregates and conflicts, which all shards of the node share.
     pub states: Arc<SharedStates>,
+    /// The same states as they are stored, below any encryption.
+    pub files_of_states: Arc<dyn States>,
     /// Storage that runs the log's writer.
     pub storage: Arc<dyn Storage>,
     /// Network between the nodes.

@@ -238,6 +238,10 @@ impl Shard {
         tasks.spawn(room::keep(Arc::clone(&machine), raft.clone(), stop.subscribe()));
         let region = parts.identity.region().clone();
         tasks.spawn(absent::keep(region, raft.clone(), stop.subscribe()));
+        if config.shard == ShardId(0) {
+            tasks
+                .spawn(crate::upkeep::states::keep_erasing(Arc::clone(&machine), stop.subscribe()));
+        }
         let upkeep = Upkeep {
             shard: config.shard,
             state: Arc::clone(&state),

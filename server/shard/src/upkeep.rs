@@ -7,6 +7,7 @@ pub(crate) mod repair;
 pub(crate) mod rest;
 pub(crate) mod retention;
 pub(crate) mod scrub;
+pub(crate) mod states;
 pub(crate) mod timer_holds;
 
 use std::cell::Cell;
@@ -15,8 +16,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::retention::Deleted;
-use anabranch_core::{Context, ShardId};
+use anabranch_core::ShardId;
+use anabranch_core::purge::Garbage;
 use anabranch_log::derived::Checkpoints;
 use anabranch_log::store::{Compactor, RewriteError};
 use tokio::sync::watch;
@@ -89,7 +90,7 @@ struct Rounds {
     compression: Compression,
     /// Deletions that wait until the events before them are final. Before that, they could be lost with this region,
     /// after it has sent stubs to the others.
-    waiting: Option<(Deleted, Context)>,
+    waiting: Option<Garbage>,
     phase: Phase,
     /// True if the index had more steps than this round has taken.
     is_index_behind: bool,
@@ -129,7 +130,7 @@ impl Upkeep {
                 if let Some(purging) = &mut purging {
                     let compactor = &rounds.compactor;
                     let waste =
-                        Waste { deleted: compactor.deleted().clone(), parts: compactor.wasteful() };
+                        Waste { garbage: compactor.garbage().clone(), parts: compactor.wasteful() };
                     is_archive_behind = purging.turn(waste).await;
                 }
             } else if rounds.phase == Phase::Compress {
@@ -214,19 +215,19 @@ impl Rounds {
 
     fn begin(&mut self) -> Result<(), RewriteError> {
         let state = &self.of.state;
-        let now = state
-            .region(|region| (region.retention().deleted().clone(), region.frontier().clone()));
+        if state.region(|region| region.retention().deleted().frees_nothing()) {
+            return Ok(());
+        }
+        let now = state.region(Garbage::of);
         let order = state.order().cut;
-        let earlier = self.waiting.take_if(|(_, held)| order.covers(held));
-        let newest = if order.covers(&now.1) {
+        let earlier = self.waiting.take_if(|garbage| order.covers(garbage.frontier()));
+        let newest = if order.covers(now.frontier()) {
             Some(now)
         } else {
             self.waiting.get_or_insert(now);
             earlier
         };
-        newest
-            .filter(|(deleted, _)| !deleted.frees_nothing())
-            .map_or(Ok(()), |(deleted, _)| self.compactor.begin(deleted))
+        newest.map_or(Ok(()), |garbage| self.compactor.begin(garbage))
     }
 
     fn save(&mut self) {

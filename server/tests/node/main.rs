@@ -108,9 +108,10 @@ async fn a_drained_leader_hands_over_and_comes_back_with_everything() {
 
     drained.drain().await;
     drop(drained);
+    let witness = configs[first].data_dir.join("states/witness");
+    std::fs::write(&witness, "").unwrap();
     nodes[first] = Some(start(&configs[first]).await);
-    let damaged = configs[first].data_dir.join("states.damaged-1");
-    assert!(!damaged.exists(), "nothing from before the restart kept the states open");
+    assert!(witness.exists(), "nothing from before the restart kept the states open");
     let back = nodes[first].as_ref().unwrap();
     let events = |node: &Node| {
         node.shards().values().map(|shard| shard.state().region(|r| r.position())).sum::<u64>()

@@ -50,6 +50,7 @@ fn parts(disk: &MemoryDisk) -> ShardParts {
     let disk = Arc::new(disk.clone());
     let states = Arc::new(MemoryStates::new());
     ShardParts {
+        files_of_states: Arc::new(anabranch_log::derived::states::MemoryStates::new()),
         time: Default::default(),
         siblings: Default::default(),
         scheme: Arc::new(anabranch_server::env::Ed25519),

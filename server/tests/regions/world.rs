@@ -143,6 +143,7 @@ impl World {
         let on_disk = Arc::new(disk.clone());
         let beside = Arc::new(states.clone());
         let parts = ShardParts {
+            files_of_states: Arc::new(anabranch_log::derived::states::MemoryStates::new()),
             time: Default::default(),
             siblings: Default::default(),
             scheme: Arc::new(anabranch_server::env::Ed25519),

@@ -45,6 +45,5 @@ async fn log_of(node: &Node, events: u64, within: Duration) -> anyhow::Result<Ve
     let mut applied = state.applied();
     let caught_up = timeout(within, applied.wait_for(|applied| applied.position >= events));
     caught_up.await.with_context(|| format!("apply {events} events"))??;
-    let deleted = state.region(|region| region.retention().deleted().clone());
-    stored::read(state.store(), &deleted, events)
+    stored::read(state.store(), &state.region(anabranch_core::purge::Garbage::of), events)
 }

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::event::category;
 use anabranch_core::prepared::{PREPARED, is_copy};
-use anabranch_core::retention::{COMPACTED, Record, Scope, TOMBSTONED, is_marker};
-use anabranch_core::{Context, Dot, EventView, Stamp, rights};
+use anabranch_core::retention::{CLOSES, COMPACTED, Record, Scope, TOMBSTONED, is_marker};
+use anabranch_core::{Context, Dot, EventView, Stamp, rights, timer};
 
 use super::Verdict;
 use crate::case::Case;
@@ -90,6 +90,7 @@ pub fn check(case: &Case<'_>, logs: &BTreeMap<String, Vec<Stored>>) -> Verdict {
 /// Events may be left over unless the store `sweeps`.
 fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored], sweeps: bool) -> BTreeSet<&'a Dot> {
     let mut gone = BTreeSet::new();
+    let mut copies = Vec::new();
     let mut ruled = BTreeSet::new();
     let is_beyond = |one: &Stored, now_ms: u64| {
         let newer = log.iter().filter(|other| {
@@ -103,7 +104,9 @@ fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored], sweeps: bool) -> BTreeSet<
         }
     };
     for by in log {
-        for one in deleted_by(by, log) {
+        let named = named_by(by, log);
+        copies.extend(copies_of(&named, log).into_iter().map(|one| &one.dot));
+        for one in named {
             // The laws of Kafka's clients say which records a compaction by key may remove.
             if gone.insert(&one.dot) && !is_marker(&by.event.kind) && *by.event.kind != *COMPACTED {
                 verdict.check(is_beyond(one, by.stamp.unix_ms()), || {
@@ -120,6 +123,7 @@ fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored], sweeps: bool) -> BTreeSet<
             ruled.insert(scope.category().to_owned());
         }
     }
+    gone.extend(copies);
     ruled.retain(|_| sweeps);
     for one in log
         .iter()
@@ -132,9 +136,39 @@ fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored], sweeps: bool) -> BTreeSet<
     gone
 }
 
-/// Returns the events that a marker, a cut or a compaction by key deletes.
+/// Returns the events that a marker, a cut or a compaction by key deletes, with the copies that retries have made of them.
 pub(crate) fn deleted_by<'a>(by: &Stored, log: &'a [Stored]) -> Vec<&'a Stored> {
+    let mut named = named_by(by, log);
+    named.extend(copies_of(&named, log));
+    named
+}
+
+fn copies_of<'a>(events: &[&'a Stored], log: &'a [Stored]) -> Vec<&'a Stored> {
+    let key = |one: &'a Stored| {
+        Some((one.event.stream.as_str(), one.event.id.filter(|_| !is_marker(&one.event.kind))?))
+    };
+    let mut by_key = BTreeMap::<_, Vec<_>>::new();
+    for (key, one) in events.iter().filter_map(|one| Some((key(one)?, one))) {
+        by_key.entry(key).or_default().push(one);
+    }
+    let is_copy = |one: &&'a Stored| {
+        key(one).and_then(|key| by_key.get(&key)).is_some_and(|alike| {
+            alike.iter().all(|other| other.dot != one.dot)
+                && alike.iter().any(|other| {
+                    !one.held.covers_dot(&other.dot) && !other.held.covers_dot(&one.dot)
+                })
+        })
+    };
+    if by_key.is_empty() { Vec::new() } else { log.iter().filter(is_copy).collect() }
+}
+
+fn named_by<'a>(by: &Stored, log: &'a [Stored]) -> Vec<&'a Stored> {
     let held = log.iter().filter(|one| by.held.covers_dot(&one.dot));
+    // No event outlives a tombstone, unless an earlier release has written that.
+    if by.event.metadata().iter().any(|(key, _)| **key == *CLOSES) {
+        let goes = |one: &&Stored| by.held.covers_dot(&one.dot) || *one.event.kind != *TOMBSTONED;
+        return log.iter().filter(|one| one.event.stream == by.event.stream).filter(goes).collect();
+    }
     if is_marker(&by.event.kind) {
         return held.filter(|one| one.event.stream == by.event.stream).collect();
     }
@@ -168,19 +202,32 @@ fn check_node(verdict: &mut Verdict, node: &str, log: &[Stored], gone: &BTreeSet
         });
         // The laws of transactions say when a prepare or a staged batch may lose its payload.
         let is_prepared = is_copy(stream, PREPARED);
-        verdict.check(is_gone || is_prepared || !event.is_stub(), || {
+        // A timer loses its copy of the event once it has ended, and a deletion of its stream has seen it.
+        let is_spent_timer = || {
+            let of_stream = |one: &&Stored| {
+                timer::parts(stream).is_some_and(|(of, _)| *one.event.stream == *of)
+            };
+            log.iter().any(|one| one.event.stream == *stream && one.dot != *dot)
+                && log
+                    .iter()
+                    .filter(of_stream)
+                    .any(|one| gone.contains(&one.dot) || is_marker(&one.event.kind))
+        };
+        verdict.check(is_gone || is_prepared || !event.is_stub() || is_spent_timer(), || {
             format!("{node} has compacted {dot} of {stream}, which is not deleted")
         });
         let mut closing = tombstones.iter().filter(|one| one.event.stream == *stream).peekable();
         verdict.check(*is_closed == closing.peek().is_some(), || {
             format!("state and log of {node} disagree about a tombstone of {stream}")
         });
+        let is_seen =
+            || tombstones.iter().any(|one| one.event.stream == *stream && one.held.covers_dot(dot));
         let is_late = *event.kind != *TOMBSTONED && closing.any(|one| held.covers_dot(&one.dot));
         verdict.check(!is_late, || format!("{dot} was appended to {stream} after its tombstone"));
         verdict.reach("a compacted event", event.is_stub().into());
         verdict.reach(
-            "an event that outlives a concurrent tombstone",
-            (*is_closed && !is_gone && !is_marker(&event.kind)).into(),
+            "an event that is concurrent with a tombstone",
+            (*is_closed && !is_marker(&event.kind) && !is_seen()).into(),
         );
     }
 }

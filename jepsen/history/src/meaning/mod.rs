@@ -75,6 +75,12 @@ impl Event {
         all.iter().filter(|other| other.request == self.request).filter(is_copy).collect()
     }
 
+    /// Returns true if the region of a marker held the event, or a copy of it.
+    fn is_deleted(&self, markers: &[&Self], all: &[Self]) -> bool {
+        !markers.is_empty()
+            && self.copies(all).iter().any(|copy| markers.iter().any(|marker| marker.held(copy)))
+    }
+
     fn rank(&self) -> (u64, usize, u64) {
         (self.stamp, self.origin, self.seq)
     }
@@ -98,8 +104,7 @@ pub fn check(
     let markers: Vec<&Event> = events.iter().filter(|one| MARKERS.contains(&&*one.kind)).collect();
     let losers = if definition.ignores_losers { policy.losers(events)? } else { Vec::new() };
     let is_left_out = |event: &Event| {
-        markers.iter().any(|marker| marker.held(event))
-            || losers.iter().any(|loser| std::ptr::eq(*loser, event))
+        event.is_deleted(&markers, events) || losers.iter().any(|loser| std::ptr::eq(*loser, event))
     };
     // Unlike a deletion of events, the end of a counter also covers concurrent operations.
     // Only the operations count that follow a longest chain of deletions.
@@ -137,7 +142,7 @@ pub fn check_listing(
 ) -> Result<(), String> {
     let (markers, others): (Vec<_>, Vec<_>) =
         events.iter().partition(|one| MARKERS.contains(&&*one.kind));
-    let is_live = |event: &&Event| !markers.iter().any(|marker| marker.held(event));
+    let is_live = |event: &&Event| !event.is_deleted(&markers, events);
     let may_have_rights = others.iter().any(|event| event.kind == RIGHTS);
     match (others.iter().any(is_live), is_listed) {
         (true, false) => Err("it is missing".to_owned()),

@@ -186,13 +186,21 @@ impl Region {
             taken.unwrap();
             self.definition = Arc::clone(self.catalog.of("c").unwrap());
         }
-        if [DECLARED, DELETED].contains(&&*event.kind) {
+        let is_retry = self.log.iter().filter(|one| one.request == event.request).count() > 1;
+        if [DECLARED, DELETED].contains(&&*event.kind) || (is_retry && self.is_deleted(&event)) {
             self.state = State::new(&self.definition);
             self.known.fill(Context::new());
             self.log.clone().iter().for_each(|event| self.fold(event));
         } else {
             self.fold(&event);
         }
+    }
+
+    /// Returns true if a deletion has seen the event, or a twin of it.
+    fn is_deleted(&self, event: &Event) -> bool {
+        let copies = self.log.iter().filter(|one| one.request == event.request);
+        let mut copies = copies.filter(|one| !one.held(event) && !event.held(one));
+        copies.any(|copy| self.log.iter().any(|by| by.kind == DELETED && by.held(copy)))
     }
 
     fn fold(&mut self, event: &Event) {
@@ -210,7 +218,7 @@ impl Region {
             is_marked: event.is_marked,
         };
         let stable = self.stable();
-        let is_deleted = self.log.iter().any(|by| by.kind == DELETED && by.held(event));
+        let is_deleted = self.is_deleted(event);
         match &*event.kind {
             DECLARED => {}
             _ if event.is_marked && (is_deleted || event.kind == DELETED) => {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::atlas::access::Access;
+use anabranch_core::purge::Garbage;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, EventView, Stamp, subject};
 use anabranch_history::Ledger;
@@ -144,9 +145,8 @@ fn check_key(state: &ShardState, event: &EventView) {
 fn log(node: &Node) -> Option<Vec<Stored>> {
     let mut log = Vec::new();
     for state in node.shards().values().map(|shard| shard.state()) {
-        let (deleted, end) =
-            state.region(|region| (region.retention().deleted().clone(), region.position()));
-        let events = stored::read(state.store(), &deleted, end).ok()?;
+        let (garbage, end) = state.region(|region| (Garbage::of(region), region.position()));
+        let events = stored::read(state.store(), &garbage, end).ok()?;
         events.iter().for_each(|one| check_key(state, &one.event));
         log.extend(events);
     }

@@ -10,8 +10,7 @@ use crate::json::{Json, Map, Number, SUM_PLACES};
 
 /// Type of the events that carry operations.
 pub const EVENT_TYPE: &str = "$operations";
-/// Type of the events whose operations change rights.
-pub(crate) const RIGHTS_TYPE: &str = "$rights";
+pub(crate) use crate::event::RIGHTS_TYPE;
 /// Largest number of operations in one event.
 pub const OPERATIONS: usize = 1000;
 

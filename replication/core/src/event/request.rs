@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::label::Salt;
-use super::{Event, EventId, EventRef, Holders};
+use super::{Event, EventId, EventRef, Holders, Rest};
 use crate::codec::{DecodeError, Put, SliceReader, varint_len};
 use crate::fingerprint::Fingerprint;
 use crate::id::{ProducerId, Seq};
@@ -247,11 +247,11 @@ impl<'a> RequestRef<'a> {
         (!self.events.is_empty()).then_some(self)
     }
 
-    /// Appends the request to the body of a compacted bundle. An event becomes a stub if `stub` returns its fingerprint.
+    /// Appends the request to the body of a compacted bundle. `rest` returns what stays of an event, and its fingerprint.
     pub(crate) fn encode_compacted(
         &self,
         stamp: Stamp,
-        stub: impl Fn(&EventRef<'_>) -> Option<Fingerprint>,
+        rest: impl Fn(&EventRef<'_>) -> Option<(Rest, Fingerprint)>,
         out: &mut Vec<u8>,
     ) {
         let flags = if self.purged == 0 { HAS_CONTENT } else { HAS_CONTENT | HAS_PURGED };
@@ -262,8 +262,8 @@ impl<'a> RequestRef<'a> {
         }
         out.put_varint(self.events.len() as u64);
         for event in &self.events {
-            match stub(event) {
-                Some(print) => event.encode_stub(print, stamp, out),
+            match rest(event) {
+                Some((rest, print)) => event.encode_rest(rest, print, stamp, out),
                 None => out.put_slice_with_len(event.encoded),
             }
         }

@@ -634,6 +634,11 @@ impl Dispatch {
     }
 }
 
+/// Returns true for a reason that the store itself gives, and later reads again.
+pub fn is_own_reason(reason: &str) -> bool {
+    reason.starts_with(SILENT) || reason == CLIENT_GONE
+}
+
 /// Returns true if the event may have crashed its member, and has done so before or has one attempt left. It then goes
 /// out alone. Otherwise all events that a member holds with it would keep failing too.
 pub fn is_suspect(group: &Group, dot: &Dot) -> bool {

@@ -26,13 +26,13 @@ use std::time::Duration;
 
 pub(crate) use attempts::Attempts;
 pub use dispatch::{
-    ANSWER_BYTES, CLIENT_GONE, Dispatch, Found, LANES_MAX, Request, Rest, is_suspect,
+    ANSWER_BYTES, CLIENT_GONE, Dispatch, Found, LANES_MAX, Request, Rest, is_own_reason, is_suspect,
 };
 
 pub(crate) use record::SETTLED;
 pub use record::{
-    Change, HANDED_OVER, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, STARTED, is_name,
-    name_in, stream_of,
+    Change, ENCRYPTED_REASON, HANDED_OVER, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record,
+    STARTED, is_name, name_in, stream_of,
 };
 pub use retrace::Retrace;
 pub use retries::{DELAY_MAX, Retries};

@@ -18,6 +18,8 @@ use crate::stamp::Stamp;
 pub const NAME_BYTES: usize = 100;
 /// Bytes of a reason that are kept.
 pub const REASON_BYTES: usize = 256;
+/// Beginning of a reason that is encrypted. Such a one may be twice as long.
+pub const ENCRYPTED_REASON: &str = "\u{1}";
 
 const PREFIX: &str = "$group-";
 const VERSION: u8 = 1;
@@ -426,5 +428,6 @@ fn get_settled(reader: &mut Reader) -> Result<Vec<(Receipt, Outcome)>, DecodeErr
 }
 
 fn shortened(reason: &str) -> &str {
-    (0..=REASON_BYTES.min(reason.len())).rev().find_map(|end| reason.get(..end)).unwrap_or_default()
+    let most = if reason.starts_with(ENCRYPTED_REASON) { 2 * REASON_BYTES } else { REASON_BYTES };
+    &reason[..reason.floor_char_boundary(most)]
 }

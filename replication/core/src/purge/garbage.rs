@@ -1,4 +1,4 @@
-//! The events that a purge may drop.
+//! The events that a purge may drop. [`super::compaction`] says what goes before that.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -9,12 +9,14 @@ use crate::atlas::members::Places;
 use crate::command::PlacedBundle;
 use crate::context::Context;
 use crate::event::{EventRef, RequestRef, category};
+use crate::id::{Origin, Seq};
 use crate::kafka::kind::is_topic_stream;
 use crate::planted::{self, Bug};
 use crate::prepared::{COMMITTED, is_copy};
 use crate::region::{Listing, Region};
 use crate::retention::{Deleted, may_become_stub};
 use crate::timer;
+use crate::twins::Twins;
 
 /// Deleted events and spent records, as a region knew them at one moment. Clones are cheap.
 #[derive(Debug, Clone)]
@@ -22,8 +24,17 @@ pub struct Garbage {
     frontier: Context,
     pub(super) places: Places,
     deleted: Deleted,
-    listing: Listing,
+    pub(super) twins: Arc<Twins>,
+    pub(super) listing: Listing,
     records: Arc<OnceLock<Records>>,
+    /// True if all nodes know that the store's own copies of deleted events lose their payloads.
+    pub(super) frees_copies: bool,
+}
+
+impl From<Deleted> for Garbage {
+    fn from(deleted: Deleted) -> Self {
+        Self { deleted, ..Self::of(&Region::new()) }
+    }
 }
 
 impl Garbage {
@@ -33,6 +44,8 @@ impl Garbage {
             frontier: region.frontier().clone(),
             places: region.membership().places().clone(),
             deleted: region.retention().deleted().clone(),
+            twins: Arc::clone(region.twins()),
+            frees_copies: region.has_safe_defaults(),
             listing: region.listing(),
             records: Arc::default(),
         }
@@ -48,6 +61,16 @@ impl Garbage {
         &self.deleted
     }
 
+    /// Does the same as [`Region::is_deleted`].
+    pub fn is_deleted(&self, stream: &str, origin: &Origin, seq: Seq) -> bool {
+        self.deleted.has_with(&self.twins, stream, origin, seq)
+    }
+
+    /// Returns true if this record has scheduled a timer that has ended.
+    pub(super) fn has_ended(&self, timer: &str, origin: &Origin, seq: Seq) -> bool {
+        seq <= self.frontier.seq(origin) && self.records().has_ended(timer)
+    }
+
     /// Returns true if an event of this bundle is deleted or spent, and no rule keeps its stub. The first call may wait for
     /// the disk.
     pub fn has(&self, placed: &PlacedBundle, event: &EventRef<'_>) -> bool {
@@ -55,7 +78,7 @@ impl Garbage {
         let origin = placed.bundle.origin();
         let revision = placed.revisions[index_in(placed, event)];
         if kind == timer::SCHEDULED && timer::parts(stream).is_some() {
-            return seq <= self.frontier.seq(origin) && self.records().has_ended(stream);
+            return self.has_ended(stream, origin, seq);
         }
         if stream.starts_with('$') {
             return self.records().is_spent(event, revision)

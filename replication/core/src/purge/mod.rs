@@ -8,6 +8,7 @@
 //!
 //! A bundle that has retained events is trimmed to one *piece*, from the first of them to the last.
 
+mod compaction;
 mod garbage;
 mod records;
 mod scout;

@@ -147,7 +147,7 @@ impl Thinner {
 
     fn retain(&mut self, mut placed: PlacedBundle) {
         self.close_gaps();
-        if let Some((compacted, _)) = placed.bundle.compacted(self.garbage.deleted(), &|| ()) {
+        if let Some((compacted, _)) = placed.bundle.compacted(&self.garbage, &|| ()) {
             placed.bundle = compacted;
         }
         self.ready.push(placed);

@@ -3,7 +3,7 @@
 /// A deletion, a revocation or a rule is stored, but too few regions have confirmed it. It reaches them by itself.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the change is stored and still on its way, but it is not in force yet: {reached} of the {wanted} regions that it needs \
+    "the change is stored and still on its way, but it is not in force yet everywhere: {reached} of the {wanted} regions that it needs \
      have confirmed it; missing: {}. They get it by themselves once they are connected", .missing.join(", ")
 )]
 pub struct Unconfirmed {

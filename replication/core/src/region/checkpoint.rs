@@ -214,7 +214,7 @@ impl Region {
             region.rights.decode_marked(&mut reader)?;
         }
         if parts & HAS_TWINS != 0 {
-            region.twins = Twins::decode(&mut reader)?;
+            region.twins = Twins::decode(&mut reader)?.into();
         }
         if planted::is(Bug::ResidencyNotInCheckpoint) {
             region.residency = Rules::default();

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::rows::{Row, Rows, covers, raise};
+use super::rows::{End, Row, Rows, covers, raise};
 use super::{Compacted, Copies, Scope};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
@@ -13,6 +13,7 @@ use crate::event::category;
 use crate::fingerprint::{BUCKETS, bucket_of};
 use crate::id::{Origin, Seq};
 use crate::planted::{self, Bug};
+use crate::twins::Twins;
 
 /// Page of the categories. Each bucket of streams has a page before it.
 const CATEGORIES: usize = BUCKETS;
@@ -30,6 +31,8 @@ pub struct Deleted {
     pages: BTreeMap<usize, Rows>,
     compacted: Arc<BTreeMap<String, Arc<Compacted>>>,
     pub(super) copies: Copies,
+    /// True if a row is [`End::Closed`].
+    has_closed: bool,
 }
 
 /// Part by which the cut of a scope has grown.
@@ -43,7 +46,12 @@ pub struct Growth<'a> {
 }
 
 impl Growth<'_> {
-    fn between((scope, from, to): (Scope, Context, Context)) -> Self {
+    /// Returns the same part of the log, for other streams.
+    pub(crate) fn of(&self, scope: Scope) -> Self {
+        Self { scope, origins: self.origins.clone(), from: self.from.clone(), to: self.to.clone() }
+    }
+
+    pub(crate) fn between((scope, from, to): (Scope, Context, Context)) -> Self {
         Self {
             scope,
             origins: to.iter().map(|(origin, _)| origin.clone()).collect(),
@@ -83,6 +91,16 @@ impl Deleted {
         let column = self.origins.iter().position(|known| known == origin);
         column.is_some_and(|nth| self.rows(stream).any(|row| Some(&seq) <= row.seqs.get(nth)))
             || self.compacted(stream).is_some_and(|compacted| compacted.has(origin, seq))
+    }
+
+    /// Returns true if the event or one of its twins is deleted. A deletion is meant for all copies.
+    #[inline]
+    pub(crate) fn has_with(&self, twins: &Twins, stream: &str, origin: &Origin, seq: Seq) -> bool {
+        !self.is_empty()
+            && (self.has(stream, origin, seq)
+                || twins
+                    .of(origin, seq)
+                    .any(|twin| self.has(stream, &twin.dot.origin, twin.dot.seq)))
     }
 
     /// Returns the progress of compaction by key, if it has begun in a stream. Its holes are not part of any cut.
@@ -134,7 +152,14 @@ impl Deleted {
 
     /// Returns true if the stream is closed for good.
     pub fn is_tombstoned(&self, stream: &str) -> bool {
-        !self.is_empty() && self.row(bucket_of(stream), stream).is_some_and(|row| row.is_tombstoned)
+        !self.is_empty() && self.row(bucket_of(stream), stream).is_some_and(Row::is_tombstoned)
+    }
+
+    /// Returns true if a tombstone deletes the later arrivals of the stream too.
+    #[inline]
+    pub(super) fn is_closed(&self, stream: &str) -> bool {
+        self.has_closed
+            && self.row(bucket_of(stream), stream).is_some_and(|row| row.end == End::Closed)
     }
 
     /// Returns what compaction can free since `earlier`, which is an older copy of this table. Skips what both share.
@@ -204,12 +229,12 @@ impl Deleted {
     #[cfg(test)]
     pub(crate) fn of_one_stream(stream: &str, cut: &Context) -> Self {
         let mut deleted = Self::default();
-        deleted.widen(&Scope::Stream(stream.to_owned()), cut, false);
+        deleted.widen(&Scope::Stream(stream.to_owned()), cut, End::Open);
         deleted
     }
 
     /// Adds `cut` to the cut of a scope.
-    pub(super) fn widen(&mut self, scope: &Scope, cut: &Context, is_tombstoned: bool) {
+    pub(super) fn widen(&mut self, scope: &Scope, cut: &Context, end: End) {
         for (origin, _) in cut.iter() {
             if !self.origins.contains(origin) {
                 self.origins.push(origin.clone());
@@ -219,9 +244,9 @@ impl Deleted {
             Scope::Category(name) => (CATEGORIES, name),
             Scope::Stream(name) => (bucket_of(name), name),
         };
-        let mut row = Row { seqs: self.columns(cut), is_tombstoned };
+        let mut row = Row { seqs: self.columns(cut), end };
         if let Some(known) = self.row(page, name) {
-            row.is_tombstoned |= known.is_tombstoned;
+            row.end = row.end.max(known.end);
             if !planted::is(Bug::LastDeletionCounts) {
                 raise(&mut row.seqs, &known.seqs);
             }
@@ -236,6 +261,7 @@ impl Deleted {
     }
 
     fn set(&mut self, page: usize, name: &str, row: Row) {
+        self.has_closed |= row.end == End::Closed;
         if page == CATEGORIES {
             // The streams of a category are its bare name, and the names that go on with '-'.
             let [after, first, end] = ['\0', '-', '.'].map(|next| format!("{name}{next}"));
@@ -264,7 +290,7 @@ impl Deleted {
             out.put_varint(rows.len() as u64);
             for (name, row) in rows {
                 out.put_slice_with_len(name.as_bytes());
-                out.put_byte(row.is_tombstoned.into());
+                out.put_byte(row.end as u8);
                 out.put_varint(row.seqs.len() as u64);
                 row.seqs.iter().for_each(|seq| out.put_varint(seq.0));
             }
@@ -303,13 +329,13 @@ impl Deleted {
             }
             for _ in 0..reader.count("deletions", 3)? {
                 let name = reader.text("name")?;
-                let is_tombstoned = reader.byte("tombstone")? != 0;
+                let end = match reader.byte("tombstone")? {
+                    0 => End::Open,
+                    1 => End::Tombstoned,
+                    _ => End::Closed,
+                };
                 let seqs = (0..reader.count("cut", 1)?).map(|_| reader.varint("seq").map(Seq));
-                deleted.set(
-                    page.into(),
-                    &name,
-                    Row { seqs: seqs.collect::<Result<_, _>>()?, is_tombstoned },
-                );
+                deleted.set(page.into(), &name, Row { seqs: seqs.collect::<Result<_, _>>()?, end });
             }
         }
         Ok(deleted)

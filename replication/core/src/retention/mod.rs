@@ -3,11 +3,12 @@
 //! Each stream and each category has a cut, and its events in that cut are *deleted*. Three events widen a cut:
 //!
 //! - [`DELETED`], in the stream itself, by everything that its region held before it.
-//! - [`TOMBSTONED`] likewise. A region that holds it also refuses appends to the stream.
+//! - [`TOMBSTONED`] likewise. A region that holds it also refuses appends to the stream. With [`CLOSES`], it also deletes each
+//!   concurrent event as soon as a region holds both.
 //! - [`Record::Deleted`], in the stream `$retention-CATEGORY`, by cuts that it names.
 //!
 //! Cuts only grow, and the order of these events does not matter. So nothing comes back, and regions agree once they
-//! hold the same events. No cut reaches beyond what its region held, so a concurrent append stays.
+//! hold the same events. No cut reaches beyond what its region held, so a concurrent append otherwise stays.
 //!
 //! A [`RetentionPolicy`] deletes nothing by itself. Leaders look at the rules from time to time, and write such records.
 //!
@@ -28,14 +29,17 @@ pub use copies::Copies;
 pub use deleted::{Deleted, Growth};
 pub use record::{COMPACTED, CUTS_RECORDED, RULE_SET, Record, RetentionPolicy, Rule, Scope};
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
+use self::rows::End;
 use crate::bundle::Bundle;
 use crate::codec::{DecodeError, Put, Reader};
+use crate::context::Context;
 use crate::event::EventRef;
 use crate::format::Format;
 use crate::id::{Dot, Origin, Seq};
-use crate::lww::LwwMap;
+use crate::lww::{LwwMap, Ranked};
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 pub use crate::system::{DELETED, TOMBSTONED, is_marker};
@@ -48,6 +52,8 @@ pub const PREFIX: &str = "$retention-";
 pub const SETTINGS_PREFIX: &str = "$$";
 /// Type of its events.
 pub const SETTINGS_TYPE: &str = "$metadata";
+/// Metadata key of a tombstone that deletes concurrent events too. Those of earlier formats have kept them.
+pub const CLOSES: &str = "$closes";
 /// Largest number of rules.
 pub const RULES_MAX: usize = 10_000;
 
@@ -64,26 +70,12 @@ pub fn may_become_stub(event: &EventRef<'_>) -> bool {
     !event.is_stub() && (!is_needed || planted::is(Bug::MarkersCompacted))
 }
 
-impl Bundle {
-    /// Returns the bundle with stubs in place of its deleted events and spent copies, and the bytes that these events had. Returns `None`
-    /// if there are no such events. Applying either bundle gives the same state. Calls `give_way` between events.
-    pub fn compacted(&self, deleted: &Deleted, give_way: &dyn Fn()) -> Option<(Self, usize)> {
-        let goes = |event: &EventRef<'_>| {
-            give_way();
-            may_become_stub(event)
-                && (deleted.has(event.stream, self.origin(), event.seq)
-                    || deleted.copies.is_spent(event.stream, event.kind, self.origin(), event.seq))
-        };
-        self.with_stubs(goes)
-    }
-}
-
 /// Rules and deletions that follow from the events of a log. Clones are cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Retention {
     /// The last rule of each scope by stamp and dot. A rule without limits stays, because an earlier one may still come.
     rules: Arc<LwwMap<Scope, (Stamp, Dot, RetentionPolicy)>>,
-    topics: Arc<LwwMap<String, Arc<Stated>>>,
+    topics: Arc<BTreeMap<String, Arc<Stated>>>,
     deleted: Deleted,
 }
 
@@ -124,14 +116,20 @@ impl Retention {
 
     /// Takes in the state of a topic, if it is valid.
     pub(crate) fn take_topic(&mut self, category: &str, stamp: Stamp, dot: Dot, payload: &[u8]) {
-        if let Ok(topic) = Topic::read(payload) {
-            let stated = Arc::new(Stated(stamp, dot, topic));
-            Arc::make_mut(&mut self.topics).merge(category.to_owned(), stated);
+        let Ok(topic) = Topic::read(payload) else { return };
+        let mut newer = Stated(stamp, dot, topic);
+        if let Some(known) = self.topics.get(category) {
+            let mut older = Stated::clone(known);
+            if older.rank() > newer.rank() {
+                std::mem::swap(&mut older, &mut newer);
+            }
+            newer.2.keep_losses(&older.2);
         }
+        Arc::make_mut(&mut self.topics).insert(category.to_owned(), Arc::new(newer));
     }
 
-    /// Takes in a marker or a record. One that is not valid changes nothing, in every region.
-    pub(crate) fn take(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
+    /// Takes in a marker or a record. One that is not valid changes nothing, in every region. The log has `frontier` before it.
+    pub(crate) fn take(&mut self, bundle: &Bundle, event: &EventRef<'_>, frontier: &Context) {
         let mut held = bundle.header().context.clone();
         held.advance(bundle.origin(), Seq(event.seq.0 - 1));
         if planted::is(Bug::DeletesConcurrentEvents) {
@@ -143,7 +141,16 @@ impl Retention {
         }
         if !event.stream.starts_with('$') {
             let scope = Scope::Stream(event.stream.to_owned());
-            self.deleted.widen(&scope, &held, event.kind == TOMBSTONED);
+            let end = match event.kind {
+                TOMBSTONED if event.metadata().any(|(key, _)| key == CLOSES) => End::Closed,
+                TOMBSTONED => End::Tombstoned,
+                _ => End::Open,
+            };
+            // A second tombstone must not cover the first, which another region may have got after it.
+            if end == End::Closed && !self.deleted.is_closed(event.stream) {
+                held.merge(frontier);
+            }
+            self.deleted.widen(&scope, &held, end);
             return;
         }
         match Record::read(event.stream, event.kind, event.payload) {
@@ -154,7 +161,7 @@ impl Retention {
             }
             Ok(Record::Deleted { not_before, cuts }) if not_before <= bundle.stamp() => {
                 for (scope, cut) in cuts {
-                    self.deleted.widen(&scope, &cut.meet(&held), false);
+                    self.deleted.widen(&scope, &cut.meet(&held), End::Open);
                 }
             }
             Ok(Record::Compacted { not_before, scope: Scope::Stream(stream), mut step })
@@ -164,6 +171,18 @@ impl Retention {
                 self.deleted.compact(&stream, &step, &held);
             }
             Ok(Record::Deleted { .. } | Record::Compacted { .. }) | Err(_) => {}
+        }
+    }
+
+    /// Deletes an event of another region if it was written concurrently with a tombstone that [`CLOSES`] its stream.
+    #[inline]
+    pub(crate) fn take_imported(&mut self, origin: &Origin, event: &EventRef<'_>) {
+        if self.deleted.is_closed(event.stream)
+            && event.kind != TOMBSTONED
+            && !planted::is(Bug::EventOutlivesTombstone)
+        {
+            let cut = Context::from_iter([(origin.clone(), event.seq)]);
+            self.deleted.widen(&Scope::Stream(event.stream.to_owned()), &cut, End::Closed);
         }
     }
 

@@ -14,13 +14,28 @@ const WIDTH: usize = 32;
 pub(super) struct Row {
     /// The cut. Columns that are missing are 0.
     pub(super) seqs: Vec<Seq>,
-    pub(super) is_tombstoned: bool,
+    pub(super) end: End,
+}
+
+/// Tombstone of a stream. The numbers are a stored format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum End {
+    #[default]
+    Open = 0,
+    /// Concurrent events outlive it.
+    Tombstoned = 1,
+    /// It deletes concurrent events too.
+    Closed = 2,
 }
 
 impl Row {
+    pub(super) fn is_tombstoned(&self) -> bool {
+        self.end > End::Open
+    }
+
     /// Returns true if the row adds nothing to the cut of its category.
     pub(super) fn is_within(&self, cut: &[Seq]) -> bool {
-        !self.is_tombstoned && covers(cut, &self.seqs)
+        !self.is_tombstoned() && covers(cut, &self.seqs)
     }
 }
 
@@ -173,7 +188,7 @@ impl Node {
     fn measure(&mut self) {
         let rows = self.rows.iter().map(|(_, row)| row);
         let children = self.children.iter().map(|(_, child)| &child.0);
-        let sizes = rows.clone().filter(|row| !row.is_tombstoned).map(|row| size(&row.seqs));
+        let sizes = rows.clone().filter(|row| !row.is_tombstoned()).map(|row| size(&row.seqs));
         self.least = sizes.chain(children.clone().map(|node| node.least)).min().unwrap_or(u64::MAX);
         self.most.clear();
         for cut in rows.map(|row| &row.seqs).chain(children.map(|node| &node.most)) {
@@ -207,7 +222,10 @@ mod tests {
             for _ in 0..300 {
                 let name = rng.random_range(0..5_000).to_string();
                 let seqs = [0; 2].map(|_| Seq(round + rng.random_range(0..9))).to_vec();
-                let row = Row { seqs, is_tombstoned: rng.random_ratio(1, 200) };
+                let row = Row {
+                    seqs,
+                    end: if rng.random_ratio(1, 200) { End::Tombstoned } else { End::Open },
+                };
                 rows.set(&name, row.clone());
                 plain.insert(name, row);
             }
@@ -232,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_change_copies_few_rows_and_a_search_visits_few() {
-        let row = |seq| Row { seqs: vec![Seq(seq)], is_tombstoned: false };
+        let row = |seq| Row { seqs: vec![Seq(seq)], end: End::Open };
         let mut rows = Rows::default();
         (1..20_000).for_each(|nth| rows.set(&nth.to_string(), row(nth)));
         let earlier = rows.clone();

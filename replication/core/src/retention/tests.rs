@@ -24,7 +24,7 @@ fn after(events: &[(&str, u64, Event)]) -> Retention {
     for (region, ms, event) in events {
         let request = Submission::from(event.clone()).request;
         let bundle = Author::new(origin(region)).write(at(*ms), cut(&[("asia", 5)]), &[request]);
-        retention.take(&bundle, &bundle.look()[0].events[0]);
+        retention.take(&bundle, &bundle.look()[0].events[0], &Context::new());
     }
     retention
 }
@@ -187,7 +187,11 @@ fn the_cut_of_a_category_replaces_the_cuts_that_it_covers_in_any_order() {
         steps.rotate_left(1);
         let mut deleted = Deleted::default();
         for (scope, seq, is_closed) in &steps {
-            deleted.widen(scope, &cut(&[("eu", *seq)]), *is_closed);
+            deleted.widen(
+                scope,
+                &cut(&[("eu", *seq)]),
+                if *is_closed { End::Tombstoned } else { End::Open },
+            );
         }
         assert_eq!(wanted, deleted.beyond(&cut(&[])).map(|one| one.scope).collect());
         assert!(deleted.has("cart-1", &origin("eu"), Seq(5)) && deleted.is_tombstoned("cart-3"));

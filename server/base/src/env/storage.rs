@@ -29,7 +29,7 @@ pub trait Storage: Send + Sync + 'static {
     /// Returns the checkpoints in a data folder, with the states beside them. May wait for the disk.
     ///
     /// # Errors
-    /// The store of states could neither be opened nor moved aside. A store without room on the disk is not
+    /// The store of states could neither be opened nor removed. A store without room on the disk is not
     /// an error: states are derived, and then stay in memory.
     fn checkpoints(&self, data_dir: &Path) -> Result<(Arc<dyn Checkpoints>, Opened), OpenError>;
     /// Returns the object store at an address. Does not ask it anything yet.

@@ -15,6 +15,7 @@ mod index;
 mod lacking;
 mod master;
 mod payload;
+pub mod quote;
 mod reader;
 mod record;
 mod rewrap;

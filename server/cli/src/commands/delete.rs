@@ -1,6 +1,6 @@
 //! `anabranch delete`.
 
-use anabranch_client::Expect;
+use anabranch_client::{AppendError, Expect, Refusal};
 use anyhow::Result;
 
 use super::Exit;
@@ -40,15 +40,19 @@ pub async fn run(
         client.truncate(&stream, before).await.map_err(explain)?;
         before
     } else {
-        let delete = if tombstone { client.tombstone(&stream) } else { client.delete(&stream) };
-        let timers = client.timers(Some(stream.as_str()), "").await;
-        let has_timers = timers.is_ok_and(|listed| !listed.timers.is_empty());
-        // A stream that has only a timer exists for its user.
-        let expect = match expect.0 {
-            Expect::Exists if has_timers => Expect::Any,
-            other => other,
+        let delete = |expect| {
+            if tombstone { client.tombstone(&stream) } else { client.delete(&stream) }
+                .expect(expect)
         };
-        match delete.expect(expect).await {
+        let mut deleted = delete(expect.0).await;
+        // A stream that has only a timer exists for its user.
+        if expect.0 == Expect::Exists
+            && matches!(deleted, Err(AppendError::Refused(Refusal::WrongRevision { .. })))
+            && !client.timers(Some(stream.as_str()), "").await.map_err(explain)?.timers.is_empty()
+        {
+            deleted = delete(Expect::Any).await;
+        }
+        match deleted {
             Ok(marker) => marker.revision_of(&stream).unwrap_or_default(),
             failed => return tell(&stream, failed, false),
         }

@@ -357,7 +357,7 @@ impl Gateway {
         self.check_schemas(shard, account, &mut append.submission).await?;
         self.check_receipts(shard, account, &append.submission.request.events).await?;
         self.decide_topics(shard, append, deadline).await?;
-        super::counters::mark(shard, &mut append.submission.request.events).await?;
+        super::marks::mark(shard, &mut append.submission.request.events).await?;
         timers::cancel_with_deletions(shard, account, &mut append.submission.request.events).await;
         Ok(())
     }

@@ -74,7 +74,7 @@ impl Sent {
         stored: &EventView,
         submitted: Option<&Event>,
     ) -> Result<(), AppendError> {
-        if stored.is_stub() {
+        if stored.is_compacted() {
             return Ok(());
         }
         let reused = || match submitted.and_then(|event| event.id) {

@@ -6,9 +6,10 @@ use anabranch_core::groups::{Failed, Group};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder};
 use anabranch_proto::v1;
 use anabranch_shard::Shard;
-use anabranch_views::read::groups::{Lag, by_dots};
+use anabranch_views::read::groups::Lag;
 use tonic::Status;
 
+use super::reasons::{self, Failure};
 use super::{LAG_STEPS, named};
 use crate::page::page_size;
 use crate::reads::cursors::stamped;
@@ -64,25 +65,19 @@ pub(super) fn describe(
     parked.sort_unstable_by_key(|(dot, _)| *dot);
     parked.truncate(page_size(asked.parked_limit)?);
     let failing: Vec<_> = copies.iter().flat_map(Group::failing).take(FAILING_SHOWN).collect();
-    let mut names = BTreeMap::new();
+    let all = parked.iter().chain(&failing).copied().collect();
+    let mut found = BTreeMap::new();
     for shard in shards {
-        let dots = parked.iter().chain(&failing).map(|(dot, _)| (*dot).clone());
-        let dots = dots.filter(|dot| dot.origin.shard == shard.id()).collect();
-        let found = by_dots(shard.state().store(), dots, |one| {
-            (one.event.stream.to_string(), one.event.kind.to_string())
-        });
-        names.extend(found.map_err(|error| of_read(error.into()))?);
+        let of_shard = reasons::read(shard, &all, |stream| copies[0].settings().has(stream));
+        found.extend(of_shard.map_err(|error| of_read(error.into()))?);
     }
     let mut shown = |(dot, failed): (&Dot, &Failed)| {
-        let (stream, r#type) = names
-            .remove(dot)
-            .filter(|(stream, _)| copies[0].settings().has(stream))
-            .unwrap_or_default();
+        let Failure { stream, kind, reason } = found.remove(dot).unwrap_or_default();
         v1::ParkedEvent {
             dot: Some(dot.into()),
             stream,
-            r#type,
-            reason: failed.reason.clone(),
+            r#type: kind,
+            reason,
             attempts: failed.attempts,
             unix_ms: failed.stamp.unix_ms(),
             delay_ms: short_ms(failed.delay),

@@ -274,7 +274,8 @@ impl Gateway {
             if batch.is_empty() {
                 continue;
             }
-            failures::hide_reasons(shard, &mut batch).await?;
+            let protected = super::reasons::protect(shard, &mut batch).await;
+            protected.map_err(|error| failures::unreadable(&error))?;
             let retries = shard.state().region(|region| {
                 region.groups().named(name).map(|group| Retries::of(group, delay))
             });

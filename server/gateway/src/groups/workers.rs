@@ -10,12 +10,13 @@ use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1::{self, Worker, WorkerKind, WorkerProblem};
 use anabranch_shard::Shard;
-use anabranch_views::read::groups::{Lag, by_dots};
+use anabranch_views::read::groups::Lag;
 use anabranch_views::schemas::Lineage;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::losers::overlaps;
+use super::reasons::{self, Failure};
 use super::{check_member, named, sees};
 use crate::appends::validate::{at_most, check_group};
 use crate::forward::passed_on;
@@ -203,12 +204,10 @@ fn problem_of(
     } else if group.settings().is_paused {
         format!("it is paused; `anabranch groups resume {name}` lets it continue")
     } else if let Some((dot, failed)) = group.failing().next() {
-        let mut names = by_dots(shard.state().store(), vec![dot.clone()], |one| {
-            (one.event.stream.to_string(), one.event.kind.to_string())
-        })?;
-        let names = names.remove(dot).filter(|(stream, _)| group.settings().has(stream));
-        let (stream, r#type) = names.unwrap_or_default();
-        let reason = format!("{}; `anabranch groups park` lets its stream continue", failed.reason);
+        let mut found =
+            reasons::read(shard, &[(dot, failed)].into(), |stream| group.settings().has(stream))?;
+        let Failure { stream, kind: r#type, reason } = found.remove(dot).unwrap_or_default();
+        let reason = format!("{reason}; `anabranch groups park` lets its stream continue");
         return Ok(Some(WorkerProblem { reason, dot: Some(dot.into()), stream, r#type }));
     } else {
         return Ok(None);

@@ -244,7 +244,9 @@ pub fn leased(
     bundle: &Bundle,
     event: &EventRef<'_>,
 ) -> Result<Option<Plain>, NotRead> {
-    if is_deleted_in(state, bundle, event) {
+    // Reads still show a deleted change of rights, but without its other operations.
+    let is_cut = |region: &Region| region.is_deleted(event.stream, bundle.origin(), event.seq);
+    if is_deleted_in(state, bundle, event) || (event.is_of_the_store() && state.region(is_cut)) {
         return Ok(None);
     }
     pass.check_on(Verb::Consume, event.stream)?;
@@ -263,9 +265,8 @@ pub fn payload(
     event: &EventRef<'_>,
     order: ReadOrder,
 ) -> Result<Option<Plain>, StoreError> {
-    let names = (event.stream, event.kind);
     if is_deleted_in(state, bundle, event)
-        || is_left_to_twin(state, (bundle.origin(), event.seq), names, order, None)
+        || is_left_to_twin(state, (bundle.origin(), event.seq), order, None)
     {
         return Ok(None);
     }

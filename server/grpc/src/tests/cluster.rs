@@ -145,6 +145,7 @@ impl Cluster {
         let disk = Arc::new(MemoryDisk::new(identity.node().0));
         let states = Arc::new(MemoryStates::new());
         let parts = ShardParts {
+            files_of_states: Arc::new(anabranch_log::derived::states::MemoryStates::new()),
             time: Default::default(),
             siblings: Default::default(),
             scheme: Arc::new(anabranch_base::env::Ed25519),

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use anabranch_core::Command;
 use anabranch_core::codec::{Put, Reader};
+use anabranch_core::purge::Garbage;
 use anabranch_core::retention::{Deleted, Growth};
 use bytes::Bytes;
 
@@ -21,7 +22,7 @@ use crate::compressed::Compressor;
 use crate::record::{Record, RecordKind};
 
 /// Version of the compactor's own state.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 /// Bytes that one step reads.
 const STEP_BYTES: usize = 128 * 1024;
 /// A segment is written again once deleted events make up one part in so many of it.
@@ -43,7 +44,10 @@ pub enum RewriteError {
 /// Compaction of one store, in rounds of small steps. A store must have only one.
 pub struct Compactor {
     store: Store,
-    deleted: Deleted,
+    /// Garbage of the last round.
+    garbage: Garbage,
+    /// See [`Garbage::timers_known_until`]. Unlike the rest of the garbage, this and the deletions outlive a restart.
+    timers_known_until: u64,
     /// Segments that were looked at, by their first entry in the store.
     segments: BTreeMap<u64, Segment>,
     /// Sum of their waste.
@@ -91,7 +95,8 @@ impl Compactor {
     pub fn new(store: Store) -> Self {
         Self {
             store,
-            deleted: Deleted::default(),
+            garbage: Deleted::default().into(),
+            timers_known_until: 0,
             segments: BTreeMap::new(),
             waste: 0,
             passes: Vec::new(),
@@ -103,9 +108,9 @@ impl Compactor {
         self.waste
     }
 
-    /// Returns the deletions of the last round.
-    pub fn deleted(&self) -> &Deleted {
-        &self.deleted
+    /// Returns the garbage of the last round.
+    pub fn garbage(&self) -> &Garbage {
+        &self.garbage
     }
 
     /// Returns the first positions of the parts in the archive that are due to be written again. Only the leader does that.
@@ -120,12 +125,15 @@ impl Compactor {
         })
     }
 
-    /// Begins a round. `deleted` must be a newer copy of the table of the round before, and none of its deletions may be
+    /// Begins a round. The garbage must be newer than that of the round before, and none of the events that it rests on may be
     /// lost any more.
     ///
     /// # Errors
     /// The index cannot be read or written. The round has no steps then.
-    pub fn begin(&mut self, deleted: Deleted) -> Result<(), RewriteError> {
+    pub fn begin(&mut self, garbage: impl Into<Garbage>) -> Result<(), RewriteError> {
+        let garbage = garbage.into();
+        let earlier = self.garbage.deleted().clone();
+        let news = garbage.since(&earlier, self.timers_known_until);
         self.passes.clear();
         let store = self.store.clone();
         let _no_switch = store.hold_switch();
@@ -133,21 +141,23 @@ impl Compactor {
         parts.live().seal_applied()?;
         self.segments.retain(|first, seen| parts.generation_of(*first) == Some(seen.generation));
         self.waste = self.segments.values().map(|segment| segment.waste).sum();
-        let planned = parts.all().rev().try_for_each(|part| self.plan(&parts, part, &deleted));
+        let planned =
+            parts.all().rev().try_for_each(|part| self.plan(&parts, part, &garbage, &news));
         planned.inspect_err(|_| self.passes.clear())?;
-        self.plan_newest(&parts, &deleted);
-        self.deleted = deleted;
+        self.plan_newest(&parts, &garbage);
+        self.timers_known_until = garbage.timers_known_until();
+        self.garbage = garbage;
         Ok(())
     }
 
     /// Counts the rounds for which deletions have reached into the newest segment, and seals it once it is due. In a quiet
     /// store, it would never fill.
-    fn plan_newest(&mut self, parts: &Parts<'_>, deleted: &Deleted) {
+    fn plan_newest(&mut self, parts: &Parts<'_>, garbage: &Garbage) {
         let IndexedLog { log, index, .. } = parts.live();
         let newest = log.segments_from(index.sealed_end()).next().filter(|it| !it.sealed);
         let Some(first) = newest.map(|it| it.first_index) else { return };
         let key = first.max(index.first_entry());
-        if deleted.beyond(&index.held_before(key).unwrap_or_default()).next().is_some() {
+        if !garbage.beyond(&index.held_before(key).unwrap_or_default()).is_empty() {
             let segment = self.segments.entry(key).or_default();
             segment.is_stale = true;
             segment.waited += 1;
@@ -162,7 +172,8 @@ impl Compactor {
         &mut self,
         parts: &Parts<'_>,
         part: &IndexedLog<dyn Records>,
-        deleted: &Deleted,
+        garbage: &Garbage,
+        news: &[Growth<'_>],
     ) -> Result<(), StoreError> {
         let start = part.index.first_entry();
         let sealed_end = part.index.sealed_end();
@@ -171,13 +182,13 @@ impl Compactor {
         // Objects of format 3 lose their deleted events when they become parts.
         let is_live = part.log.as_log().is_some();
         let segments: Vec<_> = segments.filter(|info| !(is_live && info.is_archived)).collect();
-        let holding = |news: Vec<Growth<'_>>| part.look_up(|index| index.segments_holding(&news));
-        let with_new = holding(deleted.since(&self.deleted).collect())?;
+        let holding = |news: &[Growth<'_>]| part.look_up(|index| index.segments_holding(news));
+        let with_new = holding(news)?;
         // Older deletions matter only to segments that were not looked at yet.
         let mut keys = segments.iter().map(|info| info.first_index.max(start));
         let unseen = keys.find(|key| !self.segments.contains_key(key));
         let held = unseen.map(|key| part.index.held_before(key).unwrap_or_default());
-        let with_any = holding(held.iter().flat_map(|held| deleted.beyond(held)).collect())?;
+        let with_any = holding(&held.map(|held| garbage.beyond(&held)).unwrap_or_default())?;
         for info in segments.iter().rev() {
             let first = info.first_index;
             let key = first.max(start);
@@ -231,7 +242,7 @@ impl Compactor {
         pass.next = records.last().ok_or(StoreError::NoCommand { entry: pass.next })?.index + 1;
         pass.waste += records
             .iter_mut()
-            .map(|record| compact(record, &self.deleted, give_way) as u64)
+            .map(|record| compact(record, &self.garbage, give_way) as u64)
             .sum::<u64>();
         let is_read = pass.next == pass.entries.end;
         let segment = self.segments.entry(pass.key).or_default();
@@ -270,23 +281,24 @@ impl Compactor {
     /// Returns what was found so far, unless nothing was ever deleted. With it, a start need not read all segments again.
     pub fn encode(&self) -> Option<Bytes> {
         let mut out = vec![VERSION];
-        self.deleted.encode(&mut out);
+        self.garbage.deleted().encode(&mut out);
+        out.put_varint(self.timers_known_until);
         for (first, segment) in &self.segments {
-            // Release 0.3.0 has only the lowest bit here. It never meets a part.
             let marks = segment.generation << 1 | u64::from(segment.is_stale);
             [*first, segment.waste, marks, segment.waited]
                 .into_iter()
                 .for_each(|number| out.put_varint(number));
         }
-        (!self.deleted.frees_nothing()).then(|| out.into())
+        (!self.garbage.deleted().frees_nothing()).then(|| out.into())
     }
 
     /// Continues from what [`encode`](Self::encode) returned for the same store.
     pub fn decode(store: Store, bytes: Bytes) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         reader.byte("version").ok().filter(|version| *version == VERSION)?;
-        let mut compactor =
-            Self { deleted: Deleted::decode(&mut reader).ok()?, ..Self::new(store) };
+        let garbage = Deleted::decode(&mut reader).ok()?.into();
+        let timers_known_until = reader.varint("position").ok()?;
+        let mut compactor = Self { garbage, timers_known_until, ..Self::new(store) };
         while !reader.is_empty() {
             let [first, waste, marks, waited] =
                 std::array::from_fn(|_| reader.varint("segment").ok());
@@ -335,11 +347,11 @@ impl Segment {
 }
 
 /// Replaces the deleted events of a record by stubs. Returns the bytes that they had.
-fn compact(record: &mut Record, deleted: &Deleted, give_way: &dyn Fn()) -> usize {
+fn compact(record: &mut Record, garbage: &Garbage, give_way: &dyn Fn()) -> usize {
     let command =
         (record.kind == RecordKind::Command).then(|| Command::decode(record.payload.clone()));
     let Some(Ok(mut command)) = command else { return 0 };
-    let bytes = command.compact(deleted, give_way);
+    let bytes = command.compact(garbage, give_way);
     if bytes > 0 {
         record.payload = command.encode();
     }

@@ -4,8 +4,8 @@
 
 use std::io;
 
+use anabranch_core::purge::Garbage;
 use anabranch_core::region::Region;
-use anabranch_core::retention::Deleted;
 use anabranch_core::{Command, Context};
 use anabranch_log::index::Frontier;
 
@@ -63,11 +63,11 @@ pub(crate) struct Survivors {
 }
 
 impl Survivors {
-    pub(crate) fn add(&mut self, command: &Command, deleted: &Deleted) {
+    pub(crate) fn add(&mut self, command: &Command, garbage: &Garbage) {
         for bundle in command.bundles().iter().map(|placed| &placed.bundle) {
             for event in bundle.look().iter().flat_map(|request| &request.events) {
                 if !event.stream.starts_with('$')
-                    && !deleted.has(event.stream, bundle.origin(), event.seq)
+                    && !garbage.is_deleted(event.stream, bundle.origin(), event.seq)
                 {
                     self.events += 1;
                     self.seqs = self.seqs.wrapping_add(event.seq.0);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_core::import::{Testimony, Witnesses};
+use anabranch_core::purge::Garbage;
 use anabranch_core::{Bundle, EventView, RegionName, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_proto::carried;
@@ -102,7 +103,8 @@ impl Shard {
     /// Answers the question of another region whether this log holds these bundles.
     pub async fn confirm(&self, bundles: Vec<Bytes>) -> Result<Bytes, Status> {
         let state = Arc::clone(self.state());
-        if blocking(move || bundles.into_iter().all(|bundle| holds(&state, bundle))).await {
+        let garbage = state.region(Garbage::of);
+        if blocking(move || bundles.into_iter().all(|one| holds(&state, &garbage, one))).await {
             Ok(Bytes::new())
         } else {
             Err(Status::not_found("this region does not hold the same batches"))
@@ -111,15 +113,14 @@ impl Shard {
 }
 
 /// Returns true if the log has this bundle. Regions compact at different times, so both copies are compacted first.
-fn holds(state: &ShardState, encoded: Bytes) -> bool {
+fn holds(state: &ShardState, garbage: &Garbage, encoded: Bytes) -> bool {
     let Ok(theirs) = Bundle::decode(encoded) else { return false };
     let Ok(ours) = state.store().read_origin(theirs.origin(), theirs.first(), 1) else {
         return false;
     };
-    let deleted = state.region(|region| region.retention().deleted().clone());
     let compacted = |bundle: &Bundle| {
         let bundle = bundle.withheld();
-        bundle.compacted(&deleted, &|| {}).map_or(bundle, |(left, _)| left)
+        bundle.compacted(garbage, &|| {}).map_or(bundle, |(left, _)| left)
     };
     let ours = ours.first().map(|ours| ours.bundle());
     ours.is_some_and(|ours| !ours.is_thinned() && are_alike(&compacted(ours), &compacted(&theirs)))

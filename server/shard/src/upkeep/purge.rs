@@ -263,7 +263,7 @@ impl Purging {
             .step(move |machine| {
                 let store = machine.state.store();
                 let writer = store.begin_snapshot()?;
-                Ok(Copying::begin(store, writer, ranges, Some(thinning), Deleted::default()))
+                Ok(Copying::begin(store, writer, ranges, Some(thinning), Deleted::default().into()))
             })
             .await?;
         while !copying.is_done() {

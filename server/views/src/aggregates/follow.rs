@@ -11,6 +11,7 @@ use anabranch_core::aggregate::{Catalog, Definition};
 use anabranch_core::codec::Reader;
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
+use anabranch_core::retention::{Record, Scope};
 use anabranch_core::{Chain, Context, ShardId};
 use anabranch_log::derived::states::{StateError, States};
 use anabranch_log::index::{Direction, Wanted};
@@ -32,6 +33,8 @@ use crate::states::Reach;
 use catch_up::CatchingUp;
 use kept::Kept;
 
+/// Category of the records of retention.
+const RETENTION: &str = "$retention";
 /// Events and bytes in one read.
 const READ_EVENTS: usize = 512;
 const READ_BYTES: usize = 1024 * 1024;
@@ -216,7 +219,8 @@ impl<V: View> Follower<V> {
         serving: &BTreeMap<String, Arc<Projection>>,
     ) -> Result<u64, StoreError> {
         let served = serving.keys().map(|name| Wanted::Category(name));
-        let wanted: Vec<_> = served.chain([Wanted::Category(Definition::CATEGORY)]).collect();
+        let mut wanted: Vec<_> = served.chain([Wanted::Category(Definition::CATEGORY)]).collect();
+        wanted.extend((!serving.is_empty()).then_some(Wanted::Category(RETENTION)));
         self.view.store().next_candidate(self.next, &wanted)
     }
 
@@ -259,7 +263,9 @@ impl<V: View> Follower<V> {
     ) -> Result<(), PassError> {
         let positions = slice.positions();
         self.stability.pass(slice.bundle(), positions.start);
-        let wanted = |name: &str| name == Definition::CATEGORY || serving.contains_key(name);
+        let wanted = |name: &str| {
+            [Definition::CATEGORY, RETENTION].contains(&name) || serving.contains_key(name)
+        };
         let mut wanted: Vec<Seen> = seen(slice, wanted).collect();
         let declares = |seen: &Seen| category(&seen.event.stream) == Definition::CATEGORY;
         if wanted.iter().any(declares) {
@@ -275,10 +281,29 @@ impl<V: View> Follower<V> {
                     *serving = self.board.serving();
                 } else if let Some(projection) = serving.get(category(&seen.event.stream)) {
                     projection.take(&*self.view, seen, &stable)?;
+                } else {
+                    self.drop_expired(seen)?;
                 }
             }
         }
         self.next = positions.end.min(end);
+        Ok(())
+    }
+
+    /// Removes the values of the streams that a record of retention deletes. No later event or read may ever come to do that.
+    fn drop_expired(&self, Seen { event, .. }: &Seen) -> Result<(), PassError> {
+        let Ok(Record::Deleted { cuts, .. }) =
+            Record::read(&event.stream, &event.kind, &event.payload)
+        else {
+            return Ok(());
+        };
+        for (scope, _) in &cuts {
+            let Scope::Stream(stream) = scope else { continue };
+            let (serving, building) = self.board.of(scope.category());
+            for projection in [serving, building].into_iter().flatten() {
+                projection.leave_out_deleted(&*self.view, stream)?;
+            }
+        }
         Ok(())
     }
 

@@ -331,6 +331,16 @@ impl Projection {
         Ok(Some(found))
     }
 
+    /// Folds a stream again if its states have events that are deleted.
+    pub(super) fn leave_out_deleted(
+        &self,
+        view: &impl View,
+        stream: &str,
+    ) -> Result<(), PassError> {
+        self.look(view, stream, |_| ())?;
+        self.settled.iter().try_for_each(|settled| settled.leave_out_deleted(view, stream))
+    }
+
     /// Returns the merged fields of a stream. Returns None once the aggregates are given up.
     pub(super) fn show(
         &self,

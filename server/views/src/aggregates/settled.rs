@@ -231,6 +231,23 @@ impl Settled {
         Ok(())
     }
 
+    /// Folds a stream again if its state has events that are deleted.
+    pub(super) fn leave_out_deleted(
+        &self,
+        view: &impl View,
+        stream: &str,
+    ) -> Result<(), PassError> {
+        let mut folding = self.folding.lock();
+        if !folding.given_up && folding.cache.get(stream)?.is_some() {
+            folding.leave_out(&Without::of(view, stream))?;
+            if folding.cache.is_full() {
+                folding.write()?;
+            }
+            folding.cache.make_room();
+        }
+        Ok(())
+    }
+
     /// Writes the changed states and the progress.
     pub(super) fn flush(&self) -> Result<(), StateError> {
         self.folding.lock().write()

@@ -15,6 +15,7 @@ use anabranch_base::keys::{Plain, plain};
 use anabranch_core::aggregate::{Applied, BadEvent, Definition, Input, Ordered, Origins};
 use anabranch_core::codec::Text;
 use anabranch_core::subject::{ENCRYPTED, FORGOTTEN};
+use anabranch_core::twins::Twin;
 use anabranch_core::{Context, Dot, retention};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
@@ -33,6 +34,8 @@ pub(super) struct Without<'a, V> {
     view: &'a V,
     pub(super) stream: &'a str,
     cut: Context,
+    /// All copies of the retried events of which the cut has one.
+    twins: BTreeSet<Dot>,
     /// Events that have lost a conflict, if they are to be left out too.
     pub(super) losers: BTreeSet<Dot>,
     /// Number that rises when one of its subjects is forgotten, if it ever had a key.
@@ -43,19 +46,30 @@ pub(super) struct Without<'a, V> {
 
 impl<'a, V: View> Without<'a, V> {
     pub(super) fn of(view: &'a V, stream: &'a str) -> Self {
+        let (cut, twins) = view.region(|region| {
+            let cut = region.retention().deleted().of_stream(stream);
+            let events = (!cut.is_empty()).then(|| region.twins().in_stream(stream));
+            let is_cut = |all: &&[Twin]| all.iter().any(|twin| cut.covers_dot(&twin.dot));
+            let twins = events.into_iter().flatten().filter(is_cut).flatten();
+            let twins = twins.map(|twin| twin.dot.clone()).collect();
+            (cut, twins)
+        });
         Self {
             view,
             stream,
-            cut: view.region(|region| region.retention().deleted().of_stream(stream)),
+            cut,
+            twins,
             losers: BTreeSet::new(),
             erasures: view.keys().and_then(|keys| keys.erasures_of(stream)),
             failure: Cell::new(None),
         }
     }
 
-    /// Returns the size of the cut. The cut only grows, so equal sizes mean equal cuts.
+    /// Returns the size of the cut and its twins. Both only grow, so equal sizes mean equal cuts.
     pub(super) fn size(&self) -> u64 {
-        self.cut.events() + self.erasures.map_or(0, |erasures| PRIVATE + erasures)
+        self.cut.events()
+            + self.twins.len() as u64
+            + self.erasures.map_or(0, |erasures| PRIVATE + erasures)
     }
 
     /// Returns false if surely no event of the stream is purged.
@@ -98,7 +112,8 @@ impl<'a, V: View> Without<'a, V> {
         !(seen.event.is_stub()
             || (seen.event.payload.is_empty() && seen.event.metadata().iter().any(is_forgotten))
             || retention::is_marker(&seen.event.kind)
-            || self.cut.covers_dot(&seen.dot))
+            || self.cut.covers_dot(&seen.dot)
+            || self.twins.contains(&seen.dot))
     }
 
     /// Calls `apply` with the event in plain text, unless the event is left out.

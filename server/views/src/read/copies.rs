@@ -4,7 +4,6 @@ use anabranch_core::planted::{self, Bug};
 use anabranch_core::twins::Twin;
 use anabranch_core::{Context, Origin, ReadOrder, Region, Seq};
 
-use super::deleted::is_cut;
 use super::view::View;
 
 /// Returns true if another copy of the event comes before it in this order.
@@ -20,13 +19,11 @@ pub fn is_later_copy(region: &Region, origin: &Origin, seq: Seq, order: ReadOrde
     first.is_some_and(|first| first.dot.origin != *origin || first.dot.seq != seq)
 }
 
-/// Returns true if a reader does not get an event, because another copy comes before it, is `covered` by the reader's cursor,
-/// or is deleted.
+/// Returns true if a reader does not get an event, because another copy comes before it, or is `covered` by the reader's cursor.
 #[inline]
 pub fn is_left_to_twin(
     view: &impl View,
     (origin, seq): (&Origin, Seq),
-    (stream, kind): (&str, &str),
     order: ReadOrder,
     covered: Option<&Context>,
 ) -> bool {
@@ -37,15 +34,4 @@ pub fn is_left_to_twin(
     let covered = covered.filter(|_| !planted::is(Bug::TwinOfCursorIgnored));
     view.region(|region| is_later_copy(region, origin, seq, order))
         || twins.iter().any(|twin| covered.is_some_and(|covered| covered.covers_dot(&twin.dot)))
-        || has_deleted_twin(view, (origin, seq), (stream, kind))
-}
-
-/// Returns true if another copy of an event is deleted. The deletion was meant for this one too.
-pub(super) fn has_deleted_twin(
-    view: &impl View,
-    (origin, seq): (&Origin, Seq),
-    (stream, kind): (&str, &str),
-) -> bool {
-    let twins = view.region(|region| Vec::from_iter(region.twins().of(origin, seq).cloned()));
-    twins.iter().any(|Twin { dot, .. }| is_cut(view, &dot.origin, dot.seq, stream, kind))
 }

@@ -31,15 +31,10 @@ pub fn is_deleted_in(view: &impl View, bundle: &Bundle, event: &EventRef<'_>) ->
 /// Does the same as [`is_deleted`], for an event that is not a stub.
 pub fn is_cut(view: &impl View, origin: &Origin, seq: Seq, stream: &str, kind: &str) -> bool {
     view.region(|region| {
-        (is_in_cut(region, origin, seq, stream)
+        (region.is_deleted(stream, origin, seq)
             && !is_counted(stream, kind, |of| region.has_aggregates(of)))
             || is_spent_timer(region, (origin, seq), stream, kind)
     })
-}
-
-fn is_in_cut(region: &Region, origin: &Origin, seq: Seq, stream: &str) -> bool {
-    let deleted = region.retention().deleted();
-    !deleted.is_empty() && deleted.has(stream, origin, seq)
 }
 
 fn is_counted(stream: &str, kind: &str, has_aggregates: impl FnOnce(&str) -> bool) -> bool {
@@ -53,7 +48,7 @@ pub fn unless_deleted(
     mut one: PlacedEvent,
 ) -> Option<PlacedEvent> {
     let EventView { stream, kind, seq, .. } = &one.event;
-    let is_cut = is_in_cut(region, one.origin(), *seq, stream);
+    let is_cut = region.is_deleted(stream, one.origin(), *seq);
     if (one.event.is_stub() && !is_copy(stream, kind))
         || (is_cut && !is_counted(stream, kind, has_aggregates))
     {
@@ -61,6 +56,8 @@ pub fn unless_deleted(
     }
     if is_copy(stream, kind) && is_spent(region, &one) {
         one.event = one.event.without_payload();
+    } else if is_cut {
+        one.event = rights::once_deleted(one.event);
     }
     Some(one)
 }
@@ -100,7 +97,7 @@ pub(super) fn has_deleted(view: &impl View, bundle: &Bundle) -> bool {
     view.region(|region| {
         let deleted = region.retention().deleted();
         events.any(|event| {
-            deleted.has(event.stream, bundle.origin(), event.seq)
+            region.is_deleted(event.stream, bundle.origin(), event.seq)
                 || deleted.copies().is_spent(event.stream, event.kind, bundle.origin(), event.seq)
                 || is_spent_timer(region, (bundle.origin(), event.seq), event.stream, event.kind)
                 || (has_cuts && may_quote(event))

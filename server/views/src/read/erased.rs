@@ -1,4 +1,4 @@
-//! The store's own events that repeat parts of other events. Once those are deleted, ordinary readers do not get these parts.
+//! The store's own events that repeat parts of other events. Once those are deleted, readers do not get these parts.
 
 use anabranch_core::groups::{self, Outcome, Record};
 use anabranch_core::{EventRef, EventView, Origin, Region, Seq, rights, timer};
@@ -30,21 +30,21 @@ pub(super) fn may_quote(event: &EventRef<'_>) -> bool {
 /// for which deleted events have failed, because a reason may quote its event.
 #[inline]
 pub(super) fn without_erased(view: &impl View, mut one: PlacedEvent) -> PlacedEvent {
-    if one.event.is_of_the_store()
-        && view.region(|region| !region.retention().deleted().is_empty())
-        && let Some(payload) = erased(view, one.origin(), &one.event)
+    if !one.event.is_of_the_store() || view.region(|region| region.retention().deleted().is_empty())
     {
+        return one;
+    }
+    if *one.event.kind == *rights::EVENT_TYPE {
+        if view.region(|region| region.is_deleted(&one.event.stream, one.origin(), one.seq())) {
+            one.event = rights::once_deleted(one.event);
+        }
+    } else if let Some(payload) = without_reasons(view, &one.event) {
         one.event.payload = payload;
     }
     one
 }
 
-fn erased(view: &impl View, origin: &Origin, event: &EventView) -> Option<bytes::Bytes> {
-    if *event.kind == *rights::EVENT_TYPE
-        && view.region(|region| region.retention().deleted().has(&event.stream, origin, event.seq))
-    {
-        return rights::without_other_fields(&event.payload).map(Into::into);
-    }
+fn without_reasons(view: &impl View, event: &EventView) -> Option<bytes::Bytes> {
     let name = groups::name_in(&event.stream)?;
     let mut settled = failures(&event.kind, &event.payload)?;
     let failed = settled.iter().filter(|(_, outcome)| *outcome != Outcome::Done);

@@ -71,7 +71,6 @@ impl<V: View> Walk<Span<V>> for Interleaved<V> {
             if lane.ready.is_empty() {
                 let mut own = Batch::new(batch.room(), bytes);
                 own.skips_copies = batch.skips_copies;
-                own.skips_deleted_copies = batch.skips_deleted_copies;
                 lane.has_ended = lane.walk.step(view, &mut own)? == Step::End;
                 lane.ready = own.events.into();
                 lane.cover(&mut self.covered);

@@ -314,7 +314,6 @@ impl<V: View> Reader<V> {
         let mut batch = Batch::new(events_max, self.tuning.batch_bytes);
         batch.payloads_required = self.spec.payloads_required;
         batch.skips_copies = !self.spec.with_copies;
-        batch.skips_deleted_copies = self.spec.with_copies && self.spec.is_for_transfer;
         batch.skips_saves = self.spec.skips_saves();
         let span = Arc::clone(&self.span);
         let mut listening = std::mem::take(&mut self.listening);

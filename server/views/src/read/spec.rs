@@ -96,8 +96,6 @@ pub struct Spec {
     pub payloads_required: bool,
     /// True to get every copy of an event that a retry has written in several regions.
     pub with_copies: bool,
-    /// True if the events go to an export or a recovery, which must not bring back the copy of a deleted event.
-    pub is_for_transfer: bool,
     /// Longest time between two frames. A heartbeat is sent if there is nothing else.
     pub heartbeat: Duration,
 }
@@ -118,7 +116,6 @@ impl Spec {
             runs: false,
             payloads_required: false,
             with_copies: false,
-            is_for_transfer: false,
             heartbeat: Duration::from_secs(1),
         }
     }

@@ -8,8 +8,9 @@ use anabranch_core::refusal::Withheld;
 use anabranch_core::{Context, ReadOrder, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 
-use super::copies::{has_deleted_twin, is_left_to_twin};
+use super::copies::is_left_to_twin;
 use super::deleted::{is_deleted, without_spent_payload};
+use super::erased::without_erased;
 use super::filter::Selection;
 use super::view::View;
 
@@ -47,8 +48,6 @@ pub(super) struct Batch {
     pub(super) payloads_required: bool,
     /// True if the reader gets one copy of a retried event.
     pub(super) skips_copies: bool,
-    /// True if the copies of deleted events are left out, although other copies are not.
-    pub(super) skips_deleted_copies: bool,
     /// True if the reader gets no savepoints and no audit records.
     pub(super) skips_saves: bool,
     /// The event before which it has ended for that reason.
@@ -71,7 +70,6 @@ impl Batch {
             is_decoded: false,
             payloads_required: false,
             skips_copies: false,
-            skips_deleted_copies: false,
             skips_saves: false,
             withheld: None,
             deleted_in: BTreeSet::new(),
@@ -146,19 +144,11 @@ impl Batch {
             return None;
         }
         let order = global_position.map_or(ReadOrder::Regional, |_| ReadOrder::Global);
-        let names = (&*event.event.stream, &*event.event.kind);
-        if self.skips_copies
-            && is_left_to_twin(view, (event.origin(), event.seq()), names, order, covered)
+        if self.skips_copies && is_left_to_twin(view, (event.origin(), event.seq()), order, covered)
         {
             return None;
         }
-        if self.skips_deleted_copies && has_deleted_twin(view, (event.origin(), event.seq()), names)
-        {
-            return None;
-        }
-        let event = without_spent_payload(view, event);
-        let event =
-            if self.skips_copies { super::erased::without_erased(view, event) } else { event };
+        let event = without_erased(view, without_spent_payload(view, event));
         if self.payloads_required
             && let Some(holders) = event.event.withheld()
         {

@@ -43,7 +43,14 @@ fn sent(bundle: &Bundle) -> Bundle {
 }
 
 fn stubbed(bundle: &Bundle, prefix: &str) -> Bundle {
-    sent(&bundle.with_stubs(|event| event.stream.starts_with(prefix)).unwrap().0)
+    sent(
+        &bundle
+            .with_rests(|event| {
+                event.stream.starts_with(prefix).then_some(crate::event::Rest::Stub)
+            })
+            .unwrap()
+            .0,
+    )
 }
 
 /// Returns those of the sample's payloads that are in the bytes.

@@ -44,7 +44,7 @@ fn history(payloads: &[&str]) -> Vec<Bundle> {
 }
 
 fn compacted(bundle: &Bundle) -> Bundle {
-    bundle.compacted(&Deleted::of_one_stream("s-1", &cut(&[("us", 9)])), &|| {}).unwrap().0
+    bundle.compacted(&Deleted::of_one_stream("s-1", &cut(&[("us", 9)])).into(), &|| {}).unwrap().0
 }
 
 impl Eu {

@@ -40,7 +40,9 @@ impl Log {
 
     fn spent_in(&self, deleted: &Deleted) -> Vec<usize> {
         let places = 0..self.bundles.len();
-        places.filter(|nth| self.bundles[*nth].compacted(deleted, &|| ()).is_some()).collect()
+        places
+            .filter(|nth| self.bundles[*nth].compacted(&deleted.clone().into(), &|| ()).is_some())
+            .collect()
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -82,7 +84,7 @@ fn old_copies_are_spent_when_the_log_is_finalized_and_their_stubs_keep_type_and_
     let deleted = log.retention.deleted();
     assert!(deleted.since(&earlier).any(|one| one.overlaps(|_| Seq(1)..Seq(2))));
     assert_eq!(deleted.since(deleted).count(), 0);
-    let (compacted, _) = log.bundles[0].compacted(deleted, &|| ()).unwrap();
+    let (compacted, _) = log.bundles[0].compacted(&deleted.clone().into(), &|| ()).unwrap();
     assert!(!String::from_utf8_lossy(compacted.encoded()).contains("secret"));
     let stub = compacted.look()[0].events[0];
     assert_eq!((stub.kind, stub.metadata().next()), (PREPARED, Some(("user", "ann"))));

@@ -5,11 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::event::LINK;
-use anabranch_core::groups::{
-    CLIENT_GONE, Group, LANES_MAX, Outcome, PARKED_MAX, Receipt, Settings, Why,
-};
-use anabranch_core::subject::SUBJECT;
+use anabranch_core::groups::{Group, LANES_MAX, Outcome, PARKED_MAX, Receipt, Settings, Why};
 use anabranch_core::{Context, Dot, EventView, Refusal};
 use anabranch_log::store::StoreError;
 use anabranch_shard::Shard;
@@ -18,11 +14,6 @@ use anabranch_views::schemas::Lineage;
 
 /// Largest number of events that have failed and will come again. A dispatch holds fewer streams than this.
 const FAILING_MAX: usize = LANES_MAX + 2 * PARKED_MAX;
-/// Reasons that are recorded for the failure of a resident event, of one with a subject, and of a link.
-const NOT_KEPT: &str = "it is resident, so the reason is not kept";
-const NOT_KEPT_FOR_SUBJECT: &str = "it has a subject, so the reason is not kept";
-const NOT_KEPT_FOR_LINK: &str =
-    "it may link to a resident event or to one with a subject, so the reason is not kept";
 
 /// Returns the failures that must not be recorded: [`Why::NotOwner`] for an event that is not for the group, and
 /// [`Why::Full`] for one that the group has no room for.
@@ -68,47 +59,7 @@ pub(crate) async fn refused_failures(
     Ok(refused)
 }
 
-/// Replaces the reasons for which resident events, or those with a subject, have failed. A reason may quote the payload. It goes
-/// to all regions, and no key encrypts it.
-///
-/// The consumer of a link may have got the payload of its target. By now, that target may be deleted, so no link is trusted.
-pub(super) async fn hide_reasons(
-    shard: &Shard,
-    settled: &mut [(Receipt, Outcome)],
-) -> Result<(), Refusal> {
-    let failures = settled.iter().filter(|(_, outcome)| *outcome != Outcome::Done);
-    let dots: Vec<_> = failures.map(|(receipt, _)| receipt.dot.clone()).collect();
-    let has_keys = shard.state().keys().is_some();
-    if dots.is_empty() || (!has_keys && shard.state().region(|it| it.residency().is_empty())) {
-        return Ok(());
-    }
-    let store = shard.state().store().clone();
-    let replacements = blocking(move || by_dots(&store, dots, |one| replacement(&one.event)));
-    let replacements = replacements.await.map_err(|error| unreadable(&error))?;
-    for (receipt, outcome) in settled {
-        if let Outcome::Retry(reason) | Outcome::Park(reason) = outcome
-            && let Some(instead) = replacements.get(&receipt.dot).unwrap_or(&Some(NOT_KEPT))
-            && reason != CLIENT_GONE
-        {
-            (*instead).clone_into(reason);
-        }
-    }
-    Ok(())
-}
-
-/// Returns the reason that is recorded in place of the consumer's, unless that one may travel.
-fn replacement(event: &EventView) -> Option<&'static str> {
-    // A stub has lost its label.
-    if event.is_resident() || event.is_stub() {
-        Some(NOT_KEPT)
-    } else if event.metadata().iter().any(|(key, _)| **key == *SUBJECT) {
-        Some(NOT_KEPT_FOR_SUBJECT)
-    } else {
-        (*event.kind == *LINK).then_some(NOT_KEPT_FOR_LINK)
-    }
-}
-
-fn unreadable(error: &StoreError) -> Refusal {
+pub(super) fn unreadable(error: &StoreError) -> Refusal {
     Refusal::no_leader(format!("this node cannot read the events: {error}"))
 }
 

@@ -153,6 +153,14 @@ pub trait States: Send + Sync + 'static {
     /// [`StateError::Remove`] if the underlying store fails; [`StateError::InDoubt`] unless the prefix is
     /// empty; [`StateError::OutOfUse`].
     fn remove_all(&self, prefix: &[u8]) -> Result<(), StateError>;
+
+    /// Takes one step towards a copy of the states that replaces their files, which may still have earlier values.
+    ///
+    /// Shape: returns true until the copy is finished. It begins only if something was written since the last one, and
+    /// if it needs at most half of the `free_bytes`. A copy that fails is dropped. States without files need none.
+    fn rewrite(&self, _free_bytes: u64) -> bool {
+        false
+    }
 }
 
 fn check_key(key: &[u8]) -> Result<(), StateError> {

@@ -1,19 +1,23 @@
 //! States in sled.
 
 mod database;
+mod folders;
+mod rewrite;
 #[cfg(test)]
 mod tests;
 mod wholeness;
 
 use std::ops::Bound;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use self::database::Database;
 pub use self::database::{OpenError, Opened};
+use self::rewrite::Rewrite;
 use self::wholeness::Wholeness;
 use super::seal::{opened, sealed};
 use super::{Change, StateError, States, check_changes, check_key, first};
@@ -27,35 +31,61 @@ const REMOVED_AT_A_TIME: usize = 1_000;
 /// to time. If they exceed 128 KiB, they go into a separate file.
 #[derive(Clone)]
 pub struct SledStates {
-    shared: Arc<Shared>,
+    root: PathBuf,
+    /// Locked for writing while a copy replaces it.
+    shared: Arc<RwLock<Shared>>,
 }
 
 struct Shared {
     database: Database,
     /// Locked for reading while states are read, so that no reader sees half a write.
     wholeness: RwLock<Wholeness>,
+    /// True if the files may have earlier values.
+    is_written: AtomicBool,
+    /// Copy that is under way. It gets each change too.
+    rewrite: Mutex<Option<Rewrite>>,
 }
 
 impl SledStates {
     /// Opens the database in `path`, and reads all of it.
     ///
     /// # Errors
-    /// [`OpenError`] if a damaged folder cannot be moved, or if an empty one cannot be opened.
+    /// [`OpenError`] if a damaged folder cannot be removed, or if an empty one cannot be opened.
     pub fn open(path: &Path) -> Result<(Self, Opened), OpenError> {
-        let (database, opened) = Database::open(path)?;
+        let (database, opened) = Database::open(&folders::current(path))?;
+        folders::remove_others(path, database.folder());
         // If this fails, the states are treated as in doubt.
         let empty = database.guarded(|| Ok(database.states().is_empty())).unwrap_or(false);
-        let wholeness = RwLock::new(Wholeness::read(database.folder(), empty));
-        Ok((Self { shared: Arc::new(Shared { database, wholeness }) }, opened))
+        let wholeness = Wholeness::read(database.folder(), empty);
+        let shared = Shared { is_written: true.into(), ..Shared::of(database, wholeness) };
+        Ok((Self { root: path.to_owned(), shared: Arc::new(shared.into()) }, opened))
     }
 
     #[cfg(test)]
-    fn tree(&self) -> &::sled::Tree {
-        self.shared.database.states()
+    fn tree(&self) -> ::sled::Tree {
+        self.shared.read().database.states().clone()
     }
 }
 
 impl Shared {
+    fn of(database: Database, wholeness: Wholeness) -> Self {
+        Self {
+            database,
+            wholeness: wholeness.into(),
+            is_written: false.into(),
+            rewrite: Mutex::default(),
+        }
+    }
+
+    /// Call it only inside `guarded`.
+    fn apply(&self, batch: ::sled::Batch) -> Result<(), ::sled::Error> {
+        self.is_written.store(true, Ordering::Relaxed);
+        if let Some(rewrite) = &mut *self.rewrite.lock() {
+            rewrite.repeat(batch.clone());
+        }
+        self.database.states().apply_batch(batch)
+    }
+
     fn usable(&self, wholeness: &Wholeness) -> Result<(), StateError> {
         self.database.usable()?;
         if wholeness.is_lost() { Err(StateError::InDoubt) } else { Ok(()) }
@@ -102,7 +132,7 @@ impl Shared {
             batch.remove(&key);
             last = Some(key);
         }
-        self.database.states().apply_batch(batch)?;
+        self.apply(batch)?;
         Ok(last)
     }
 }
@@ -117,14 +147,15 @@ impl States for SledStates {
                 None => batch.remove(&key[..]),
             }
         }
-        let Shared { database, wholeness } = &*self.shared;
+        let shared = self.shared.read();
+        let Shared { database, wholeness, .. } = &*shared;
         let failed = |reason| StateError::Write { changes: changes.len(), reason };
         let _alone = database.write()?;
         let unseen = wholeness.write();
-        self.shared.usable(&unseen)?;
+        shared.usable(&unseen)?;
         // Views save their progress at intervals, and sled would write even an unchanged one.
         let apply = || {
-            if self.shared.holds(changes)? { Ok(()) } else { database.states().apply_batch(batch) }
+            if shared.holds(changes)? { Ok(()) } else { shared.apply(batch) }
         };
         if let Err(reason) = database.guarded(apply) {
             unseen.lose();
@@ -132,14 +163,15 @@ impl States for SledStates {
         }
         // Readers may see what is not durable yet. If it is lost, they fold the log again and get the same.
         drop(unseen);
-        self.shared.flush().map_err(failed)
+        shared.flush().map_err(failed)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
         check_key(key)?;
-        let Shared { database, wholeness } = &*self.shared;
+        let shared = self.shared.read();
+        let Shared { database, wholeness, .. } = &*shared;
         let whole = wholeness.read();
-        self.shared.usable(&whole)?;
+        shared.usable(&whole)?;
         let failed = |reason| StateError::Read { key: key.to_vec(), reason };
         let found = database.guarded(|| database.states().get(key)).map_err(failed)?;
         found.map(|found| opened(key, &found)).transpose()
@@ -151,11 +183,12 @@ impl States for SledStates {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<(Vec<u8>, Bytes)>, StateError> {
-        let Shared { database, wholeness } = &*self.shared;
+        let shared = self.shared.read();
+        let Shared { database, wholeness, .. } = &*shared;
         let whole = wholeness.read();
-        self.shared.usable(&whole)?;
+        shared.usable(&whole)?;
         let failed = |reason| StateError::Read { key: prefix.to_vec(), reason };
-        let pairs = || self.shared.range(prefix, after).take(limit).collect();
+        let pairs = || shared.range(prefix, after).take(limit).collect();
         let found: Vec<_> = database.guarded(pairs).map_err(failed)?;
         drop(whole);
         found.iter().map(|(key, found)| Ok((key.to_vec(), opened(key, found)?))).collect()
@@ -163,26 +196,40 @@ impl States for SledStates {
 
     fn remove_all(&self, prefix: &[u8]) -> Result<(), StateError> {
         let failed = |reason| StateError::Remove { prefix: prefix.to_vec(), reason };
-        let Shared { database, wholeness } = &*self.shared;
+        let shared = self.shared.read();
+        let Shared { database, wholeness, .. } = &*shared;
         let mut after: Option<::sled::IVec> = None;
         loop {
             let _alone = database.write()?;
             let unseen = wholeness.write();
-            match self.shared.usable(&unseen) {
+            match shared.usable(&unseen) {
                 Err(StateError::InDoubt) if prefix.is_empty() => (),
                 usable => usable?,
             }
-            let some = || self.shared.remove_some(prefix, after.as_deref());
+            let some = || shared.remove_some(prefix, after.as_deref());
             after = database.guarded(some).map_err(failed)?;
             if after.is_some() {
                 continue;
             }
-            self.shared.flush().map_err(failed)?;
+            shared.flush().map_err(failed)?;
             // Nothing is written while states are in doubt, so nothing is left now.
             if unseen.is_lost() {
                 unseen.restore();
             }
             return Ok(());
         }
+    }
+
+    fn rewrite(&self, free_bytes: u64) -> bool {
+        self.step(free_bytes).unwrap_or_else(|reason| {
+            tracing::warn!(
+                reason,
+                "the files of the states keep deleted values until the next try"
+            );
+            let shared = self.shared.read();
+            shared.rewrite.lock().take();
+            folders::remove_others(&self.root, shared.database.folder());
+            false
+        })
     }
 }

@@ -84,7 +84,8 @@ fn a_base_purges_only_within_its_order() {
 fn survivors_differ_if_an_event_of_a_user_or_its_payload_is_missing() {
     let of = |streams: &[&str], payload| {
         let mut survivors = Survivors::default();
-        survivors.add(&append(streams, payload), &Deleted::default());
+        survivors
+            .add(&append(streams, payload), &anabranch_core::retention::Deleted::default().into());
         survivors
     };
     let all = of(&["a", "b", "$heartbeat"], "x");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::errors::causes;
-use anabranch_core::retention::Deleted;
+use anabranch_core::purge::Garbage;
 use anabranch_core::{Context, Origin, Region, Stamp};
 use anabranch_log::store::{
     ArchiveError, Archiver, Boundary, Found, Obstacle, Part, Published, Urgency,
@@ -34,7 +34,7 @@ const WAITED_MAX: Duration = Duration::from_secs(1);
 /// Findings of compaction.
 pub(crate) struct Waste {
     /// Deletions that can no longer be lost.
-    pub deleted: Deleted,
+    pub garbage: Garbage,
     /// First positions of the parts in the archive that have enough deleted payloads.
     pub parts: BTreeSet<u64>,
 }
@@ -323,7 +323,7 @@ impl Purging {
         let writer = self.ask(archive, move |archiver| archiver.begin(random)).await?;
         let store = self.machine.state.store();
         let mut copying =
-            Copying::begin(store, writer, plan.ranges.clone(), thinning, waste.deleted);
+            Copying::begin(store, writer, plan.ranges.clone(), thinning, waste.garbage);
         while !copying.is_done() {
             copying = self.step(move |_| Ok(copying.step().map(|()| copying)?)).await?;
             if copying.writer.has_upload() {

@@ -3,7 +3,6 @@
 use anabranch_core::command::PlacedBundle;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::purge::{Garbage, Source, Thinner};
-use anabranch_core::retention::Deleted;
 use anabranch_core::{Bundle, Command, Context, EventRef, Origin, Region, Seq};
 use anabranch_log::store::{Commands, SnapshotWriter, Store, StoreError};
 use anabranch_views::conflicts::Needed;
@@ -26,8 +25,8 @@ pub(super) struct Copying {
     source: Stored,
     pub(super) writer: SnapshotWriter,
     /// Deletions whose events may go, and those whose events become stubs in any case.
-    deleted: Deleted,
-    stubbed: Deleted,
+    thinned: Garbage,
+    stubbed: Garbage,
     read: Survivors,
     written: Survivors,
 }
@@ -78,7 +77,7 @@ impl Copying {
         writer: SnapshotWriter,
         ranges: Vec<Estimate>,
         thinning: Option<Thinning>,
-        stubbed: Deleted,
+        stubbed: Garbage,
     ) -> Self {
         let (garbage, horizon, needed) = match thinning {
             Some(Thinning { garbage, horizon, needed }) => (garbage, horizon, Some(needed)),
@@ -89,7 +88,7 @@ impl Copying {
             ranges,
             sizes: Vec::new(),
             commands: None,
-            deleted: garbage.deleted().clone(),
+            thinned: garbage.clone(),
             stubbed,
             read: Survivors::default(),
             written: Survivors::default(),
@@ -119,10 +118,10 @@ impl Copying {
         };
         self.commands = Some(commands);
         for mut command in page {
-            if !self.stubbed.frees_nothing() {
+            if !self.stubbed.deleted().frees_nothing() {
                 command.compact(&self.stubbed, &give_way);
             }
-            self.read.add(&command, &self.deleted);
+            self.read.add(&command, &self.thinned);
             let kept = self.thinner.push(&command, &mut self.source)?;
             self.write(kept)?;
             give_way();
@@ -138,7 +137,7 @@ impl Copying {
 
     fn write(&mut self, kept: impl IntoIterator<Item = Command>) -> Result<(), StoreError> {
         kept.into_iter().try_for_each(|command| {
-            self.written.add(&command, &self.deleted);
+            self.written.add(&command, &self.thinned);
             self.writer.push(&command)
         })
     }

@@ -2,7 +2,7 @@
 //!
 //! After a power loss, a full disk or a flipped bit, sled 0.34 may lose flushed data, return an error, or
 //! panic, both on opening and later. So every call into sled is guarded, and every value has its own
-//! checksum. A folder that cannot be opened or read completely is moved aside and replaced by an empty one.
+//! checksum. A folder that cannot be opened or read completely is removed and replaced by an empty one.
 //! Nothing important is lost: the content is rebuilt from the log.
 //!
 //! After a failed write, sled cannot continue. States above 128 KiB go into the folder `blobs`. If there is
@@ -30,10 +30,8 @@ const STATES: &str = "states";
 pub enum Opened {
     /// All of it could be read, or it did not exist yet.
     Whole,
-    /// It was damaged and was moved away. The store starts empty.
-    MovedAside {
-        /// New path of the damaged folder.
-        to: PathBuf,
+    /// It was damaged, and was removed. The store starts empty.
+    Removed {
         /// Error of sled.
         reason: String,
     },
@@ -42,13 +40,11 @@ pub enum Opened {
 /// Reason why no store could be opened at all.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A damaged folder could not be renamed.
-    #[error("failed to move the damaged states from {from} to {to}")]
-    MoveAside {
+    /// A damaged folder could not be removed.
+    #[error("failed to remove the damaged states in {path}")]
+    Remove {
         /// The damaged folder.
-        from: PathBuf,
-        /// Its new name.
-        to: PathBuf,
+        path: PathBuf,
         /// Error of the disk.
         source: std::io::Error,
     },
@@ -74,7 +70,7 @@ pub(super) struct Database {
 struct Open {
     states: ::sled::Tree,
     /// Dropping this closes the database.
-    _database: ::sled::Db,
+    database: ::sled::Db,
 }
 
 /// An earlier failure inside the database; it is not used any more.
@@ -98,16 +94,15 @@ impl Database {
         match open_and_read(path) {
             Ok(open) => Ok((with(open), Opened::Whole)),
             Err(reason) => {
-                let to = move_aside(path)?;
-                tracing::warn!(
-                    to = %to.display(),
-                    reason,
-                    "the store of states was damaged and has been moved aside; states are rebuilt \
-                      from the log"
-                );
+                // The files may have deleted values, so they are not kept for a look at the damage.
+                if let Err(source) = std::fs::remove_dir_all(path)
+                    && path.exists()
+                {
+                    return Err(OpenError::Remove { path: path.to_owned(), source });
+                }
                 let open = open_and_read(path)
                     .map_err(|reason| OpenError::Empty { path: path.to_owned(), reason })?;
-                Ok((with(open), Opened::MovedAside { to, reason }))
+                Ok((with(open), Opened::Removed { reason }))
             }
         }
     }
@@ -118,6 +113,11 @@ impl Database {
 
     pub(super) fn states(&self) -> &::sled::Tree {
         &self.open.as_ref().expect("not dropped").states
+    }
+
+    /// Returns the size of the files.
+    pub(super) fn bytes(&self) -> Result<u64, String> {
+        guarded(|| self.open.as_ref().expect("not dropped").database.size_on_disk())
     }
 
     /// Returns a lock to hold during every write and flush. A caller that waited for it learns of an earlier
@@ -189,7 +189,7 @@ fn open_and_read(path: &Path) -> Result<Open, String> {
         for pair in &states {
             pair?;
         }
-        Ok(Open { states, _database: database })
+        Ok(Open { states, database })
     };
     guarded(work)
 }
@@ -209,19 +209,4 @@ pub(super) fn open_unlocked(path: &Path) -> Result<::sled::Db, ::sled::Error> {
         }
     }
     config.open()
-}
-
-/// Renames a damaged folder to the first free `<name>.damaged-N`.
-#[expect(clippy::disallowed_methods, reason = "sled does not use our `Disk`")]
-fn move_aside(path: &Path) -> Result<PathBuf, OpenError> {
-    let named = |nth: u32| {
-        let mut name = path.as_os_str().to_owned();
-        name.push(format!(".damaged-{nth}"));
-        PathBuf::from(name)
-    };
-    let to = (1..).map(named).find(|to| !to.exists()).expect("some number is free");
-    match std::fs::rename(path, &to) {
-        Ok(()) => Ok(to),
-        Err(source) => Err(OpenError::MoveAside { from: path.to_owned(), to, source }),
-    }
 }

@@ -114,21 +114,17 @@ fn scribble(folder: &Path) {
 }
 
 #[test]
-fn a_damaged_folder_is_moved_aside_and_an_empty_one_takes_its_place() {
+fn a_damaged_folder_is_removed_and_an_empty_one_takes_its_place() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join(DATABASE);
-    for nth in 1..3 {
+    for _ in 0..2 {
         let states = open(folder.path());
         states.write(&[put(b"a", &[5; 600_000])]).unwrap();
         drop(states);
         scribble(&path);
         let (states, opened) = SledStates::open(&path).unwrap();
-        let aside = folder.path().join(format!("states.damaged-{nth}"));
-        match opened {
-            Opened::MovedAside { to, .. } => assert_eq!(to, aside),
-            Opened::Whole => panic!("a scribbled folder opened as whole"),
-        }
-        assert!(aside.join("db").exists(), "the damaged files are still there to look at");
+        assert!(matches!(opened, Opened::Removed { .. }), "{opened:?}");
+        assert!(!has_on_disk(folder.path(), &[5; 100]));
         assert_eq!(states.get(b"a"), Ok(None));
         states.write(&[put(b"a", b"again")]).unwrap();
         assert_eq!(states.get(b"a"), Ok(state("again")));
@@ -274,4 +270,54 @@ fn a_panic_inside_sled_takes_the_store_out_of_use_and_harms_nothing_else() {
     assert_eq!(states.remove_all(&[]), Err(StateError::OutOfUse));
     let said = StateError::OutOfUse.to_string();
     assert_eq!(said, "the store of states failed earlier and is not used until it is opened again");
+}
+
+#[expect(clippy::disallowed_methods, reason = "sled does not use our `Disk`")]
+fn has_on_disk(path: &Path, text: &[u8]) -> bool {
+    match std::fs::read_dir(path) {
+        Ok(mut entries) => entries.any(|entry| has_on_disk(&entry.unwrap().path(), text)),
+        Err(_) => std::fs::read(path).unwrap().windows(text.len()).any(|part| part == text),
+    }
+}
+
+#[test]
+fn a_rewrite_erases_old_values_and_keeps_what_is_written_meanwhile() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut states = open(folder.path());
+    for round in 0..3_u8 {
+        let kept = Vec::from_iter((0..40).map(|nth| put(&[b'k', nth], &[round; 20])));
+        states.write(&kept).unwrap();
+        states
+            .write(&[put(b"a", b"ada@example.com"), put(b"b", &b"bob@example.com".repeat(20_000))])
+            .unwrap();
+        states.write(&[put(b"a", b"gone"), (b"b".to_vec(), None)]).unwrap();
+        assert!(has_on_disk(folder.path(), b"@example.com"));
+        let mut steps = 0;
+        while states.rewrite(u64::MAX) {
+            steps += 1;
+            states.write(&[put(b"c", &[steps]), put(&[b'z', steps], b"")]).unwrap();
+            states.remove_all(&[b'k', steps]).unwrap();
+        }
+        assert!(steps > 5 && !has_on_disk(folder.path(), b"@example.com"));
+        let all = states.scan(&[], None, 1_000).unwrap();
+        assert_eq!(states.get(b"c").unwrap().unwrap()[..], [steps]);
+        assert_eq!(states.scan(b"k", None, 1_000).unwrap().len(), 40 - usize::from(steps));
+        drop(states);
+        states = open(folder.path());
+        assert_eq!(states.scan(&[], None, 1_000).unwrap(), all);
+    }
+    while states.rewrite(u64::MAX) {}
+    assert!(!states.rewrite(u64::MAX), "nothing was written since");
+}
+
+#[test]
+fn a_rewrite_without_room_or_with_a_stop_in_it_leaves_the_states_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    let states = open(folder.path());
+    states.write(&Vec::from_iter((0..40).map(|nth| put(&[nth], &[7; 20])))).unwrap();
+    assert!(!states.rewrite(0));
+    assert!(states.rewrite(u64::MAX) && states.rewrite(u64::MAX));
+    drop(states);
+    assert_eq!(open(folder.path()).scan(&[], None, 100).unwrap().len(), 40);
+    assert!(!folder.path().join(DATABASE).join("1").exists());
 }

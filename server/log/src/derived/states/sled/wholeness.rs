@@ -10,6 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 const FILE: &str = "states-are-whole";
 
+/// Returns true if a folder has states that are whole.
+pub(super) fn is_marked(folder: &Path) -> bool {
+    folder.join(FILE).exists()
+}
+
 pub(super) struct Wholeness {
     file: PathBuf,
     lost: AtomicBool,
@@ -26,6 +31,11 @@ impl Wholeness {
             read.restore();
         }
         read
+    }
+
+    /// Marks a finished copy as whole.
+    pub(super) fn begin(folder: &Path) -> Self {
+        Self::read(folder, true)
     }
 
     pub(super) fn is_lost(&self) -> bool {
@@ -48,7 +58,7 @@ impl Wholeness {
         }
     }
 
-    /// Marks the states as whole again. Only called when there are none.
+    /// Marks the states as whole again. Only called when there are none, or only copied ones.
     #[expect(clippy::disallowed_methods, reason = "sled does not use our `Disk`")]
     pub(super) fn restore(&self) {
         self.lost.store(false, Ordering::Release);
