@@ -45,10 +45,11 @@ use crate::env::{
     CHECKPOINTS, Clock, Ed25519, Listener, Net, OsSeeds, RealStorage, Routed, Seeds, Storage,
     SystemClock, TokioNet, blocking,
 };
+use crate::gateway::topics::{self, Coordinator};
 use crate::gateway::{self, Gateway, WeakGateway, regions};
 use crate::grpc;
 use crate::identity::{DataFolder, FolderError};
-use crate::kafka::{self, Coordinator};
+use crate::kafka;
 use crate::keys::Keys;
 use crate::keys::at_rest::AtRest;
 use crate::kurrentdb::{KurrentDb, Port};
@@ -258,6 +259,7 @@ impl Node {
                 identity,
                 gossip: gossip.clone(),
                 gateway: gateway.clone(),
+                shards: shards.values().cloned().collect(),
                 clock: Arc::clone(&environment.clock),
                 data_dir: config.data_dir.clone(),
                 memory_bytes: config.sizes().total.0,
@@ -280,7 +282,7 @@ impl Node {
             let distance = i32::from(port) - i32::from(config.listen.api.port());
             serve_kafka(
                 listener,
-                kafka::Parts {
+                topics::Parts {
                     gateway: gateway.clone(),
                     states,
                     cluster: config.cluster.clone(),
@@ -733,7 +735,7 @@ fn serve_api(
     Serving { stop, task: Mutex::new(Some(task)) }
 }
 
-fn serve_kafka(listener: Box<dyn Listener>, parts: kafka::Parts) -> Serving {
+fn serve_kafka(listener: Box<dyn Listener>, parts: topics::Parts) -> Serving {
     let stop = CancellationToken::new();
     let task = tokio::spawn(kafka::serve(listener, parts, stop.clone().cancelled_owned()));
     Serving { stop, task: Mutex::new(Some(task)) }

@@ -60,7 +60,7 @@ pub(crate) struct Door {
 
 impl Gateway {
     /// Returns the shard that holds users and roles.
-    pub fn shard_of_access(&self) -> &Shard {
+    pub(crate) fn shard_of_access(&self) -> &Shard {
         self.shards().first()
     }
 

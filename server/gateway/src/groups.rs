@@ -5,11 +5,10 @@ pub(crate) mod consume;
 mod describe;
 pub(crate) mod dispatch;
 mod history;
-pub(crate) mod kafka;
 pub(crate) mod lag;
 pub(crate) mod losers;
-pub(crate) mod reasons;
-mod reports;
+mod reasons;
+pub(crate) mod reports;
 pub(crate) mod savepoints;
 mod shards;
 mod update;
@@ -282,7 +281,7 @@ impl Groups {
         let pass = Arc::clone(&call.pass);
         let mut asked = request;
         asked.limit = page_size(asked.limit)? as u32;
-        let groups = match self.gateway.kafka_groups() {
+        let groups = match self.gateway.topics() {
             Some(kafka) => kafka.list(pass, asked).await,
             None => Vec::new(),
         };

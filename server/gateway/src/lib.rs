@@ -24,6 +24,7 @@ mod foreign;
 pub mod forward;
 pub mod groups;
 mod health;
+pub mod kurrentdb;
 mod neighbours;
 mod page;
 pub mod reads;
@@ -33,6 +34,7 @@ pub mod route;
 mod sessions;
 mod settings;
 mod shards;
+pub mod topics;
 pub mod wire;
 
 pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password};
@@ -50,7 +52,6 @@ pub use call::Call;
 pub use conflicts::Conflicts;
 pub use counted::{Counted, outcome_of};
 pub use groups::dispatch::ClaimError;
-pub use groups::kafka::KafkaGroups;
 pub use groups::savepoints::SavedFor;
 pub use groups::{Groups, is_repeat};
 pub use neighbours::{Leader, Neighbour};
@@ -126,7 +127,7 @@ struct Inner {
     carried: Tally,
     dispatches: BTreeMap<ShardId, parking_lot::Mutex<groups::dispatch::Dispatches>>,
     coordinator: OnceLock<Arc<dyn Coordinate>>,
-    kafka_groups: OnceLock<Weak<dyn KafkaGroups>>,
+    topics: OnceLock<Weak<topics::Topics>>,
     schemas: Schemas,
     compared: sessions::Compared,
     reports: parking_lot::Mutex<groups::reports::Reports>,
@@ -163,7 +164,7 @@ impl Gateway {
             carried: Tally::default(),
             dispatches: shards.keys().map(|shard| (*shard, Default::default())).collect(),
             coordinator: OnceLock::new(),
-            kafka_groups: OnceLock::new(),
+            topics: OnceLock::new(),
             schemas: Schemas::default(),
             compared: Default::default(),
             reports: Default::default(),
@@ -215,7 +216,7 @@ impl Gateway {
         &self.inner.identity
     }
     /// The shards of the region.
-    pub fn shards(&self) -> &Shards {
+    pub(crate) fn shards(&self) -> &Shards {
         &self.inner.shards
     }
     /// Limits and bounds.

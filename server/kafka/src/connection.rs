@@ -4,26 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::admission::{Caller, Outcome};
-use anabranch_base::env::{Connection, GREETING_WITHIN, Remote};
+use anabranch_base::env::{Connection, GREETING_WITHIN};
 use anabranch_core::Refusal;
 use anabranch_core::kafka::Code;
-use anabranch_gateway::{Counted, Credentials, Gateway, Pass};
+use anabranch_gateway::topics::{Session, Topics};
+use anabranch_gateway::{Counted, Credentials, Gateway};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::ahead::Ahead;
-use super::aliases::Aliases;
 use super::counted::{method_of, of_broken};
 use super::login::{self, Sasl};
-use super::sequences::Outcomes;
 use super::wire::{Broken, In, Out, Read};
-use super::{
-    Kafka, admin, brokers, configs, consoles, deletion, epochs, fetch, groups, list_offsets,
-    produce, progress, topics, transactions,
-};
+use super::{admin, brokers, configs, consoles, fetch, groups, produce, progress, transactions};
 
 /// Bytes of a request before the log-in, and after it.
 const GREETING_BYTES: usize = 64 * 1024;
@@ -43,7 +38,7 @@ const API_VERSIONS: i16 = 18;
 const NEVER: i16 = i16::MAX;
 
 /// Function that reads a request and writes its answer. It returns false if the client wants none.
-type Handler = for<'a> fn(&'a mut Session, In, &'a mut Out) -> BoxFuture<'a, Read<bool>>;
+type Handler = for<'a> fn(&'a mut Peer, In, &'a mut Out) -> BoxFuture<'a, Read<bool>>;
 
 /// Kind of request that is served.
 struct Served {
@@ -55,13 +50,14 @@ struct Served {
 }
 
 macro_rules! served {
-    ($($key:expr, $oldest:literal..=$newest:literal, $flexible:expr, $handler:path;)+) => {
-        &[$(Served { key: $key, oldest: $oldest, newest: $newest, flexible_from: $flexible, handler: |session, from, out| Box::pin($handler(session, from, out)) },)+]
+    ($peer:ident => $first:expr; $($key:expr, $oldest:literal..=$newest:literal, $flexible:expr, $handler:path;)+) => {
+        &[$(Served { key: $key, oldest: $oldest, newest: $newest, flexible_from: $flexible, handler: |$peer, from, out| Box::pin($handler($first, from, out)) },)+]
     };
 }
 
 /// Requests that need no log-in.
 const GREETINGS: &[Served] = served! {
+    peer => peer;
     API_VERSIONS, 0..=4, 3, versions;
     17, 0..=1, NEVER, login::handshake;
     36, 0..=2, 2, login::authenticate;
@@ -70,10 +66,11 @@ const GREETINGS: &[Served] = served! {
 /// All other requests. Old versions of librdkafka compress only if version 0 of `produce` is offered. Clients trust leader
 /// epochs only if version 9 of `metadata` is.
 const WORK: &[Served] = served! {
+    peer => &mut peer.session;
     PRODUCE, 0..=9, 9, produce::produce;
     1, 4..=12, 12, fetch::fetch;
-    2, 1..=7, 6, list_offsets::list_offsets;
-    3, 0..=12, 9, topics::metadata;
+    2, 1..=7, 6, fetch::list_offsets;
+    3, 0..=12, 9, brokers::metadata;
     8, 2..=9, 8, progress::commit;
     9, 1..=9, 6, progress::fetch;
     10, 0..=4, 3, brokers::find_coordinator;
@@ -84,10 +81,10 @@ const WORK: &[Served] = served! {
     15, 0..=5, 5, groups::describe;
     16, 0..=5, 3, groups::list;
     19, 0..=7, 5, admin::create_topics;
-    20, 0..=6, 4, deletion::delete_topics;
-    21, 0..=2, 2, deletion::delete_records;
+    20, 0..=6, 4, admin::delete_topics;
+    21, 0..=2, 2, admin::delete_records;
     22, 0..=4, 2, transactions::init;
-    23, 2..=4, 4, epochs::ends;
+    23, 2..=4, 4, fetch::ends_of_epochs;
     24, 0..=3, 3, transactions::add_partitions;
     25, 0..=3, 3, transactions::add_offsets;
     26, 0..=3, 3, transactions::end;
@@ -104,45 +101,23 @@ const WORK: &[Served] = served! {
 };
 
 /// State of a connection.
-pub(super) struct Session {
-    pub(super) kafka: Arc<Kafka>,
-    pub(super) remote: Remote,
-    /// The caller. Until it has logged in, it may do nothing.
-    pub(super) pass: Arc<Pass>,
+pub(super) struct Peer {
+    pub(super) session: Session,
     pub(super) sasl: Sasl,
-    /// Name that the client gives itself.
-    pub(super) client: String,
-    /// Id that the client was told to join a group with.
-    pub(super) new_member: Option<String>,
-    pub(super) outcomes: Outcomes,
-    /// Number of fetches so far.
-    pub(super) fetches: usize,
-    pub(super) aliases: Aliases,
-    pub(super) ahead: Ahead,
 }
 
 /// Answers requests until the client is gone.
-pub(super) async fn serve(kafka: Arc<Kafka>, stream: Connection) {
+pub(super) async fn serve(topics: Arc<Topics>, stream: Connection) {
     let from = stream.remote().address;
-    let mut session = Session {
-        pass: kafka.gateway().pass_of_user(":nobody"),
-        kafka,
-        remote: stream.remote().clone(),
-        sasl: Sasl::NotBegun,
-        client: String::new(),
-        new_member: None,
-        outcomes: Outcomes::default(),
-        fetches: 0,
-        aliases: Aliases::default(),
-        ahead: Ahead::default(),
-    };
+    let mut peer =
+        Peer { session: Session::new(topics, stream.remote().clone()), sasl: Sasl::NotBegun };
     let mut stream = BufReader::new(stream);
     let broken = loop {
-        if let Err(broken) = session.turn(&mut stream).await {
+        if let Err(broken) = peer.turn(&mut stream).await {
             break broken;
         }
     };
-    let client = session.client;
+    let client = peer.session.client;
     match broken {
         Broken::Io(_) => {}
         Broken::NotServed { .. } | Broken::TooLarge { .. } => {
@@ -164,14 +139,14 @@ async fn read(stream: &mut BufReader<Connection>, bytes: usize) -> Read<Bytes> {
     Ok(read.into())
 }
 
-impl Session {
-    pub(super) fn gateway(&self) -> &Gateway {
-        self.kafka.gateway()
+impl Peer {
+    fn gateway(&self) -> &Gateway {
+        self.session.kafka.gateway()
     }
 
     async fn turn(&mut self, stream: &mut BufReader<Connection>) -> Read<()> {
         let is_known = self.gateway().settings().access.is_none()
-            || self.remote.certified.is_some()
+            || self.session.remote.certified.is_some()
             || matches!(self.sasl, Sasl::Done);
         let (limit, idle) =
             if is_known { (PRODUCE_BYTES, IDLE) } else { (GREETING_BYTES, GREETING_WITHIN) };
@@ -186,9 +161,9 @@ impl Session {
         }
         let is_greeting = !matches!(self.sasl, Sasl::Done);
         let account = if is_greeting {
-            self.gateway().admission().account(Caller::Address(self.remote.address.ip()))
+            self.gateway().admission().account(Caller::Address(self.session.remote.address.ip()))
         } else {
-            Arc::clone(&self.pass.account)
+            Arc::clone(&self.session.pass.account)
         };
         let beginning = (account.share() / 4).clamp(PIECE_BYTES, BEGINNING_BYTES);
         let at_once = if key == PRODUCE { left.min(beginning) } else { left };
@@ -221,7 +196,7 @@ impl Session {
     async fn answer(&mut self, key: i16, mut from: In) -> Read<Option<Vec<u8>>> {
         let version = from.i16()?;
         let correlation = from.i32()?;
-        self.client = from.text()?;
+        self.session.client = from.text()?;
         let is_served = |served: &&Served| {
             served.key == key && (served.oldest..=served.newest).contains(&version)
         };
@@ -252,7 +227,7 @@ impl Session {
             Err(refusal) => Err(refusal.into()),
         };
         if out.outcome == Outcome::Unavailable {
-            self.note_cut_off();
+            self.session.note_cut_off();
         }
         if let Some(counted) = counted {
             counted.end_as(handled.as_ref().err().map_or(out.outcome, of_broken));
@@ -262,19 +237,22 @@ impl Session {
 
     /// Logs in a client that has not used SASL, or renews its pass.
     async fn enter(&mut self) -> Result<(), Refusal> {
-        let gateway = self.kafka.gateway();
-        gateway.check_member().inspect_err(|refusal| self.warn(&refusal.to_string()))?;
+        let gateway = self.session.kafka.gateway();
+        gateway.check_member().inspect_err(|refusal| self.session.warn(&refusal.to_string()))?;
         if !matches!(self.sasl, Sasl::Done) {
-            self.pass = gateway
-                .log_in(Credentials::of_request(None, &self.remote), self.remote.address)
+            self.session.pass = gateway
+                .log_in(
+                    Credentials::of_request(None, &self.session.remote),
+                    self.session.remote.address,
+                )
                 .await?;
             self.sasl = Sasl::Done;
         }
-        gateway.renew(&mut self.pass).map(drop)
+        gateway.renew(&mut self.session.pass).map(drop)
     }
 }
 
-async fn versions(_: &mut Session, _: In, out: &mut Out) -> Read<bool> {
+async fn versions(_: &mut Peer, _: In, out: &mut Out) -> Read<bool> {
     list_versions(out.code(None)).throttle(1);
     Ok(true)
 }

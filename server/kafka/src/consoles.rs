@@ -2,8 +2,9 @@
 
 use anabranch_core::kafka::Code;
 
-use super::connection::Session;
-use super::wire::{Fault, In, Out, Read};
+use anabranch_gateway::topics::{Fault, Session};
+
+use super::wire::{In, Out, Read};
 
 /// Answers `DescribeAcls` as a broker without an authorizer does. An empty list would say that nobody may do anything.
 pub(super) async fn describe_acls(_: &mut Session, _: In, out: &mut Out) -> Read<bool> {

@@ -1,7 +1,6 @@
-//! Requests and their codes, as the metrics count them.
+//! Requests, as the metrics count them.
 
 use anabranch_base::admission::{Method, Outcome};
-use anabranch_core::kafka::Code;
 use anabranch_gateway::{Failed, outcome_of};
 
 use super::wire::Broken;
@@ -17,19 +16,6 @@ pub(super) fn method_of(key: i16) -> Option<Method> {
         22 | 24..=26 | 28 => "Kafka/Transactions",
         _ => "Kafka/Admin",
     })
-}
-
-pub(super) fn of_code(code: Code) -> Outcome {
-    match code {
-        Code::RequestTimedOut => Outcome::Unknown,
-        Code::LeaderNotAvailable
-        | Code::NotLeaderOrFollower
-        | Code::NotEnoughReplicas
-        | Code::KafkaStorageError
-        | Code::CoordinatorLoadInProgress
-        | Code::CoordinatorNotAvailable => Outcome::Unavailable,
-        _ => Outcome::Refused,
-    }
 }
 
 pub(super) fn of_broken(broken: &Broken) -> Outcome {

@@ -1,82 +1,26 @@
-//! Fetching records from this node's log.
+//! Requests for records, and for their offsets.
 
-use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::env::blocking;
-use anabranch_core::Refusal;
-use anabranch_core::atlas::access::Verb;
-use anabranch_core::kafka::Code;
-use anabranch_core::topic::Jumps;
-use anabranch_views::moved::Moved;
-use anabranch_views::read::View;
-use futures_util::future::join;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use anabranch_gateway::topics::{FIRST_EPOCH, Fetch, NO_EPOCH, Records, Session, by_topic};
 
-use super::Kafka;
-use super::ahead::Inquiry;
-use super::batch::Batches;
-use super::connection::Session;
-use super::epochs::{NO_EPOCH, read_epoch};
-use super::promises::Promised;
-use super::reading::{Found, Reading, Room};
-use super::topics::Partition;
-use super::wire::{self, ByTopic, In, Out, Read};
+use super::wire::{In, Out, Read};
 
-const MAY_FETCH: [Verb; 2] = [Verb::Read, Verb::Consume];
 /// Isolation level of a client that wants only committed records.
-pub(super) const READ_COMMITTED: i8 = 1;
-/// Bytes of records in an answer. One record always fits.
-const ANSWER_BYTES: usize = 4 * 1024 * 1024;
+const READ_COMMITTED: i8 = 1;
 /// Bytes that a partition takes in an answer besides its records, at most.
 const PARTITION_BYTES: usize = 64;
-/// Longest wait for records.
-const WAIT_MAX: Duration = Duration::from_secs(30);
-/// Pause between two looks at an offset that is beyond the end, or at too few bytes.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Time by which a batch without records comes after the client's wait. kafka-go takes it for a time-out then, and otherwise
-/// loses its offset.
-const EMPTY_BATCH_LATE: Duration = Duration::from_millis(10);
 
-/// Records that are asked for.
-#[derive(Clone)]
-struct Wanted {
-    partition: Partition,
-    offset: u64,
-    /// Jumps by which that offset was made dense.
-    jumps: Jumps,
-    bytes: usize,
-    /// Leader epoch that the client knows.
-    epoch: Option<i32>,
-    /// Inquiry about the offset, if it was beyond the end before.
-    inquiry: Option<Arc<Inquiry>>,
-    promised: Promised,
+/// Reads an epoch that a request has from a version on.
+pub(super) fn read_epoch(from: &mut In, version: i16) -> Read<Option<i32>> {
+    Ok(from.since(version, In::i32)?.filter(|epoch| *epoch >= FIRST_EPOCH))
 }
-
-/// Content of a partition from an offset on.
-#[derive(Clone)]
-enum Content {
-    Nothing,
-    Records {
-        batches: Vec<u8>,
-        records: usize,
-        has_more: bool,
-    },
-    /// Deleted events up to the end.
-    Deleted,
-    /// Deleted events, of which the last is not found yet, or records for which there is no room.
-    Searching,
-}
-
-/// Offsets that a partition has, and its content.
-type Fetched = Result<(Range<u64>, Content), Code>;
 
 pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let _replica = from.i32()?;
-    let until = Instant::now() + WAIT_MAX.min(Duration::from_millis(from.i32()?.max(0) as u64));
+    let wait = Duration::from_millis(from.i32()?.max(0) as u64);
     let least = from.i32()?.max(0) as usize;
-    let bytes = (from.i32()?.max(1) as usize).min(ANSWER_BYTES);
+    let bytes = from.i32()?.max(1) as usize;
     let is_committed = from.i8()? == READ_COMMITTED;
     let _session = from.since(7, In::i64)?;
     let asked = from.by_topic(|from| {
@@ -86,229 +30,55 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
         let _first_offset = from.since(5, In::i64)?;
         Ok((epoch, offset, from.i32()?.max(1) as usize))
     })?;
-    session.learn_aliases(&asked).await;
-    session.fetches += 1;
-    let kafka = Arc::clone(&session.kafka);
-    let fetched = loop {
-        kafka.gateway().renew(&mut session.pass)?;
-        let mut wanted = wire::map(asked.clone(), |topic, partition, (epoch, offset, bytes)| {
-            let partition = session.readable(session.topic_named(topic)?, partition)?;
-            let offset = u64::try_from(offset).map_err(|_| Code::OffsetOutOfRange)?;
-            let jumps = kafka.jumps(&partition);
-            let offset = jumps.revision(offset);
-            Ok(Wanted {
-                jumps,
-                inquiry: session.ahead.of(&partition, offset),
-                partition,
-                offset,
-                bytes,
-                epoch,
-                promised: Promised::default(),
-            })
-        });
-        let mut grown = kafka.watch(&wanted);
-        kafka.note_promises(&mut wanted, is_committed).await;
-        let turn = session.pass.account.step().await.map_err(Refusal::from)?;
-        let (reader, all, first) = (Arc::clone(&kafka), wanted.clone(), session.fetches);
-        let mut fetched = blocking(move || reader.fetch_all(all, bytes, first)).await;
-        drop(turn);
-        // The read may have waited, and found records from after a revocation.
-        let has_jumped = |one: &Wanted| kafka.jumps(&one.partition) != one.jumps;
-        if kafka.gateway().renew(&mut session.pass)?
-            || wire::entries(&wanted).flatten().any(has_jumped)
-        {
-            continue;
-        }
-        let mut ahead = Vec::new();
-        let mut is_held_up = false;
-        let outcomes = fetched.iter_mut().flat_map(|(_, partitions)| partitions);
-        for (one, (_, outcome)) in wire::entries(&wanted).zip(outcomes) {
-            let (Ok(one), Ok((held, content))) = (one, outcome) else { continue };
-            is_held_up |= one.promised.limit == Some(one.offset);
-            if one.offset > held.end.max(one.promised.end) {
-                ahead.push((one.partition.clone(), one.offset));
-            }
-            *held = one.jumps.start(held.clone())..one.jumps.end(held.end);
-            if let Content::Records { batches, .. } = content {
-                Batches::renumber(batches, |first| one.jumps.offset(first));
-            }
-        }
-        session.ahead.follow(&kafka, ahead);
-        let has = |is: fn(&Fetched) -> bool| wire::entries(&fetched).any(is);
-        let found = bytes_in(&fetched);
-        if found >= least
-            || has(|one| matches!(one, Err(_) | Ok((_, Content::Records { has_more: true, .. }))))
-        {
-            break fetched;
-        }
-        let is_searching = has(|one| matches!(one, Ok((_, Content::Searching))));
-        if found > 0 {
-            if is_searching || Instant::now() >= until {
-                break fetched;
-            }
-            // The records are read again: they may be deleted during the wait, and would hold memory.
-            drop(fetched);
-            let _ = timeout_at(until, join(sleep(LOOK_EVERY), grown.changed())).await;
-            continue;
-        }
-        let has_deleted = has(|one| matches!(one, Ok((_, Content::Deleted))));
-        let until = if has_deleted { until + EMPTY_BATCH_LATE } else { until };
-        tokio::select! {
-            biased;
-            () = sleep_until(until) => break fetched,
-            () = tokio::task::yield_now(), if is_searching => {}
-            Ok(()) = grown.changed() => {}
-            () = sleep(LOOK_EVERY), if is_held_up || !session.ahead.is_empty() => {}
-        }
-    };
-    out.reserve(
-        bytes_in(&fetched)
-            + fetched
-                .iter()
-                .map(|(topic, all)| topic.len() + PARTITION_BYTES * (1 + all.len()))
-                .sum::<usize>(),
-    );
+    let fetched = session.fetch(Fetch { wait, least, bytes, is_committed, asked }).await?;
+    let heads = fetched.iter().map(|(topic, all)| topic.len() + PARTITION_BYTES * (1 + all.len()));
+    let batches = by_topic::entries(&fetched).flatten().map(|records| records.batches.len());
+    out.reserve(heads.chain(batches).sum());
     // No sessions are kept: the client names all its partitions each time.
     out.throttle(0).since(7, |out| out.code(None).i32(0)).by_topic(fetched, |out, fetched| {
         out.code(fetched.as_ref().err().copied());
-        let (first, end, batch) = fetched.map_or((-1, -1, Vec::new()), |(held, content)| {
-            let batch = match content {
-                Content::Records { batches, records, .. } => {
-                    kafka.gateway().count_read(records);
-                    batches
-                }
-                // Such a batch takes a consumer to the end, so that its lag is 0.
-                Content::Deleted => Batches::hole_before(held.end, NO_EPOCH),
-                Content::Nothing | Content::Searching => Vec::new(),
-            };
-            (held.start.cast_signed(), held.end.cast_signed(), batch)
-        });
+        let (first, end, batches) = fetched
+            .map_or((-1, -1, Vec::new()), |Records { held, batches }| {
+                (held.start.cast_signed(), held.end.cast_signed(), batches)
+            });
         // Everything is stable, nothing is aborted, and no other broker is preferred.
         out.i64(end)
             .i64(end)
             .since(5, |out| out.i64(first))
             .length(0)
             .since(11, |out| out.i32(-1))
-            .bytes(&batch)
+            .bytes(&batches)
     });
     Ok(true)
 }
 
-fn bytes_of(fetched: &Fetched) -> usize {
-    if let Ok((_, Content::Records { batches, .. })) = fetched { batches.len() } else { 0 }
+pub(super) async fn list_offsets(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let _replica = from.i32()?;
+    let is_committed = from.since(2, In::i8)? == Some(READ_COMMITTED);
+    let asked =
+        from.by_topic(|from| from.since(4, In::i32).and_then(|_leader_epoch| from.i64()))?;
+    let found = session.find_offsets(asked, is_committed).await;
+    out.throttle(2).by_topic(found, |out, found| {
+        let ((time, offset), epoch) = found.unwrap_or(((-1, -1), NO_EPOCH));
+        out.code(found.err()).i64(time).i64(offset).since(4, |out| out.i32(epoch))
+    });
+    Ok(true)
 }
 
-fn bytes_in(fetched: &ByTopic<Fetched>) -> usize {
-    wire::entries(fetched).map(bytes_of).sum()
-}
-
-impl Session {
-    pub(super) fn readable(&self, topic: &str, partition: i32) -> Result<Partition, Code> {
-        self.check_not_sealed(Code::TopicAuthorizationFailed).map_err(|fault| fault.code)?;
-        let partition = self.kafka.partition(&self.pass, &MAY_FETCH, topic, partition)?;
-        // A node that is cut off from its region sends its consumers to the others.
-        if self.gateway().shard_of_access().raft().is_in_touch() {
-            Ok(partition)
-        } else {
-            Err(Code::NotLeaderOrFollower)
-        }
-    }
-}
-
-impl Kafka {
-    /// Keeps the promises of these partitions, and notes what they mean for the consumer.
-    async fn note_promises(&self, wanted: &mut ByTopic<Result<Wanted, Code>>, is_committed: bool) {
-        let mut open = None;
-        for (_, outcome) in wanted.iter_mut().flat_map(|(_, partitions)| partitions) {
-            let Ok(Wanted { partition: Partition::Log(stream), offset, promised, .. }) = outcome
-            else {
-                continue;
-            };
-            match self.keep_promises(stream, *offset, &mut open).await {
-                Ok(Promised { end, limit }) => {
-                    let limit = limit.filter(|limit| is_committed && limit >= offset);
-                    *promised = Promised { end, limit };
-                }
-                Err(code) => *outcome = Err(code),
-            }
-        }
-    }
-
-    /// Returns watches that change when one of these partitions may have grown.
-    fn watch(&self, wanted: &ByTopic<Result<Wanted, Code>>) -> Moved<()> {
-        let watch = |one: &Wanted| match &one.partition {
-            Partition::Log(stream) => self.state().listeners().of_stream(stream),
-            Partition::Category(category, _) => self.offsets.grown(category),
-        };
-        wire::entries(wanted).flatten().map(watch).collect()
-    }
-
-    /// Fetches up to `room` bytes. Partitions take turns at being the first, so that a busy one starves no other.
-    fn fetch_all(
-        &self,
-        wanted: ByTopic<Result<Wanted, Code>>,
-        room: usize,
-        turn: usize,
-    ) -> ByTopic<Fetched> {
-        let all: Vec<_> = wire::entries(&wanted).collect();
-        let mut fetched: Vec<Fetched> = all
-            .iter()
-            .map(|one| Ok((self.held(one.as_ref().map_err(|code| *code)?)?, Content::Nothing)))
-            .collect();
-        let mut behind: Vec<_> = all
-            .iter()
-            .zip(&mut fetched)
-            .filter_map(|(one, fetched)| {
-                let one = one.as_ref().ok()?;
-                let held = fetched.as_ref().ok()?.0.clone();
-                (one.offset < held.end).then_some((one, held, fetched))
-            })
-            .collect();
-        let count = behind.len();
-        behind.rotate_left(turn % count.max(1));
-        let mut reading = Reading::new(self);
-        let mut used = 0;
-        for (nth, (one, held, fetched)) in behind.into_iter().enumerate() {
-            let left = room.saturating_sub(used);
-            let enough = one.bytes.min(left.div_ceil(count - nth));
-            let share = Room { enough, limit: one.bytes.min(left), is_first: used == 0 };
-            let found = reading.read(&one.partition, one.offset.max(held.start)..held.end, share);
-            let is_full = found.as_ref().is_ok_and(|found| found.is_full) && left <= one.bytes;
-            *fetched = found.map(|found| (held.clone(), content_of(found, held.end)));
-            // The other partitions would read their bundles for a few bytes.
-            used = if is_full { room } else { used + bytes_of(fetched) };
-        }
-        // The epoch is checked last, because it may end during the read.
-        for (one, fetched) in all.iter().zip(&mut fetched) {
-            if let Ok(one) = one
-                && let Err(code) = self.check_epoch(&one.partition, one.epoch)
-            {
-                *fetched = Err(code);
-            }
-        }
-        let mut fetched = fetched.into_iter();
-        wire::map(wanted, |_, _, _| fetched.next().expect("each partition has its outcome"))
-    }
-
-    /// Returns the offsets that a partition has, unless the wanted one is out of range.
-    fn held(&self, wanted: &Wanted) -> Result<Range<u64>, Code> {
-        let Wanted { partition, offset, inquiry, promised, .. } = wanted.clone();
-        let held = self.first_known(&partition)..self.end(&partition)?;
-        // A category topic passes over deleted events instead: a reset to the end would skip the live ones of other streams.
-        let is_gone = offset < held.start && matches!(partition, Partition::Log(_));
-        if is_gone || inquiry.map_or(Ok(false), |one| self.is_beyond(&partition, offset, &one))? {
-            return Err(Code::OffsetOutOfRange);
-        }
-        Ok(held.start..promised.limit.map_or(held.end, |limit| limit.min(held.end)))
-    }
-}
-
-fn content_of(Found { next, batches, .. }: Found, end: u64) -> Content {
-    match batches.records {
-        0 if next >= end => Content::Deleted,
-        0 => Content::Searching,
-        records => {
-            Content::Records { batches: batches.finish(next), records, has_more: next < end }
-        }
-    }
+/// Answers `OffsetForLeaderEpoch`.
+pub(super) async fn ends_of_epochs(
+    session: &mut Session,
+    mut from: In,
+    out: &mut Out,
+) -> Read<bool> {
+    let _replica = from.since(3, In::i32)?;
+    let asked = from.by_topic(|from| Ok((read_epoch(from, 2)?, from.i32()?)))?;
+    let found = session.ends_of_epochs(asked).await;
+    out.throttle(2).structs(found, |out, (topic, partitions)| {
+        out.text(&topic).structs(partitions, |out, (partition, found)| {
+            let (epoch, end) = found.unwrap_or((NO_EPOCH, -1));
+            out.code(found.err()).i32(partition).i32(epoch).i64(end)
+        })
+    });
+    Ok(true)
 }

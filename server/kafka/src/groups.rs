@@ -1,28 +1,16 @@
 //! Requests about the members of a group. Subscriptions and assignments travel as base64.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
 
-use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::kafka::group::{Answer, By, Group, Instance, Join, Member, Request};
-use anabranch_core::kafka::{Code, category_of};
-use anabranch_gateway::Pass;
+use anabranch_core::kafka::Code;
+use anabranch_core::kafka::group::{Answer, By, Instance, Join, Member, Request};
+use anabranch_gateway::topics::Session;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
 
-use super::connection::Session;
-use super::coordinator::{self, Known, current, group_names};
-use super::topics::{NOT_TOLD, permitted};
-use super::wire::{In, Out, Read};
+use super::wire::{In, NOT_TOLD, Out, Read};
 
-/// First and longest pause before a member that waits asks again.
-const PAUSE_FIRST: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// Longest wait for the other members. The member then joins again.
-const WAIT_MAX: Duration = Duration::from_secs(600);
 /// Number of characters of a client's name that its member keeps.
 const CLIENT_CHARACTERS: usize = 64;
 /// Bytes of an answer from which further groups are refused.
@@ -55,94 +43,6 @@ fn decoded(text: &str) -> Vec<u8> {
 fn topics_in(subscription: &str) -> Vec<String> {
     let mut from = In::new(Bytes::from(decoded(subscription)));
     from.i16().and_then(|_version| from.list(In::text)).unwrap_or_default()
-}
-
-pub(super) fn may_consume<'a>(pass: &Pass, topics: impl IntoIterator<Item = &'a str>) -> bool {
-    let may = |topic| {
-        category_of(topic)
-            .is_ok_and(|category| pass.may(&Verb::Consume.on(Streams::Category(category))))
-    };
-    pass.permissions().is_none() || topics.into_iter().all(may)
-}
-
-impl Session {
-    /// Asks the coordinator of a group, for a caller who may consume something.
-    pub(super) async fn ask_group(&self, group: &str, request: Request) -> Result<Answer, Code> {
-        self.pass
-            .check_some(&Verb::Consume.on(Streams::ALL))
-            .map_err(|_| Code::GroupAuthorizationFailed)?;
-        self.check_not_sealed(Code::GroupAuthorizationFailed).map_err(|fault| fault.code)?;
-        coordinator::ask_group(self.kafka.gateway(), self.pass.on_behalf(), group, request).await
-    }
-
-    /// Refuses unless the caller may consume all these topics of a group.
-    pub(super) fn check_topics<'a>(
-        &self,
-        topics: impl IntoIterator<Item = &'a str>,
-    ) -> Result<(), Code> {
-        let is_denied = |topic| {
-            permitted(&self.pass, &[Verb::Consume], topic) == Err(Code::TopicAuthorizationFailed)
-        };
-        if topics.into_iter().any(is_denied) { Err(Code::GroupAuthorizationFailed) } else { Ok(()) }
-    }
-
-    /// Refuses unless the caller may consume all topics that a group has now.
-    pub(super) async fn check_group(&self, group: &str) -> Result<(), Code> {
-        if self.pass.permissions().is_some()
-            && let Answer::Progress { topics, .. } =
-                self.ask_group(group, Request::Progress).await?
-        {
-            self.check_topics(topics.iter().map(String::as_str))?;
-        }
-        Ok(())
-    }
-
-    /// Asks until the other members have done their part.
-    async fn await_others(
-        &self,
-        group: &str,
-        request: impl Fn(Option<i32>) -> Request,
-    ) -> Result<Answer, Code> {
-        let deadline = Instant::now() + WAIT_MAX;
-        let mut since = None;
-        let mut pause = PAUSE_FIRST;
-        while Instant::now() < deadline {
-            match self.ask_group(group, request(since)).await? {
-                Answer::Wait(generation) => since = Some(generation),
-                answer => return Ok(answer),
-            }
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(2 * pause);
-        }
-        Err(Code::RebalanceInProgress)
-    }
-
-    async fn join_group(&self, group: &str, join: Join) -> Result<Answer, Code> {
-        self.check_topics(join.member.topics.iter().map(String::as_str))?;
-        self.check_group(group).await?;
-        self.await_others(group, |since| Request::Join(Join { since, ..join.clone() })).await
-    }
-
-    /// Removes a member. Tools name a static one by its instance id alone.
-    async fn remove(&self, group: &str, id: &str, instance: Option<&str>) -> Result<Answer, Code> {
-        let mut id = id.to_owned();
-        if let Some(name) = instance
-            && let Some((holder, _)) = self.described(group).await?.holder(name)
-        {
-            if !id.is_empty() && id != *holder {
-                return Err(Code::FencedInstanceId);
-            }
-            id.clone_from(holder);
-        }
-        self.ask_group(group, Request::Leave(id)).await
-    }
-
-    async fn described(&self, group: &str) -> Result<Group, Code> {
-        let Answer::Described(group) = self.ask_group(group, Request::Describe).await? else {
-            return Err(Code::InvalidRequest);
-        };
-        self.check_topics(group.topics()).map(|()| *group)
-    }
 }
 
 pub(super) async fn join(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
@@ -272,30 +172,12 @@ pub(super) async fn list(session: &mut Session, mut from: In, out: &mut Out) -> 
     let admits = |filter: &[String], word: &str| {
         filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(word))
     };
-    // Clients ask every broker, and some of them do not remove duplicates.
-    let is_leader = session.gateway().shard_of_access().raft().leadership().borrow().mine;
-    let gateway = session.gateway().clone();
-    let pass = Arc::clone(&session.pass);
-    let list = move |_: &_| {
-        group_names(&gateway)
-            .into_iter()
-            .filter_map(|name| Known::read(&gateway, name, None))
-            .filter(|known| may_consume(&pass, known.group.topics()))
-            .map(|Known { name, group, .. }| (name, group.kind().to_owned(), group.state()))
-            .collect()
-    };
-    let mut groups: Vec<_> = if is_leader && admits(&types, CLASSIC) {
-        session.pass.account.long_work(list).await
+    let mut groups = if admits(&types, CLASSIC) {
+        session.list_groups(from.version >= 4).await
     } else {
         Vec::new()
     };
-    let active = groups.iter().filter(|(.., state)| from.version >= 4 && *state != "Empty");
-    let names = active.map(|(name, ..)| name.clone()).collect();
-    let now = current(session.kafka.gateway(), names, Group::state).await;
-    groups.retain_mut(|(name, _, state)| {
-        *state = now.get(name).copied().unwrap_or(*state);
-        admits(&states, state)
-    });
+    groups.retain(|(.., state)| admits(&states, state));
     out.throttle(1).code(None).structs(groups, |out, (name, kind, state)| {
         out.text(&name).text(&kind).since(4, |out| out.text(state));
         out.since(5, |out| out.text(CLASSIC))
@@ -307,11 +189,7 @@ pub(super) async fn delete(session: &mut Session, mut from: In, out: &mut Out) -
     let names = from.list(In::text)?;
     out.throttle(0).length(names.len());
     for name in names {
-        let deleted = async {
-            session.check_group(&name).await?;
-            session.ask_group(&name, Request::Delete).await
-        };
-        let code = deleted.await.err();
+        let code = session.delete_group(&name).await.err();
         out.text(&name).code(code).tags();
     }
     Ok(true)

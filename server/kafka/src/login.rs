@@ -5,10 +5,11 @@
 use anabranch_core::Refusal;
 use anabranch_core::kafka::Code;
 use anabranch_gateway::Credentials;
+use anabranch_gateway::topics::Fault;
 use anabranch_login::scram::{Exchange, Scram};
 
-use super::connection::Session;
-use super::wire::{Broken, Fault, In, Out, Read};
+use super::connection::Peer;
+use super::wire::{Broken, In, Out, Read};
 
 const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
@@ -25,7 +26,7 @@ pub(super) enum Sasl {
     Failed(Refusal),
 }
 
-pub(super) async fn handshake(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+pub(super) async fn handshake(peer: &mut Peer, mut from: In, out: &mut Out) -> Read<bool> {
     let chosen = match &*from.text()? {
         // Its messages have no head. librdkafka wants it offered all the same.
         _ if from.version == 0 => Err(Code::UnsupportedVersion),
@@ -37,15 +38,19 @@ pub(super) async fn handshake(session: &mut Session, mut from: In, out: &mut Out
     };
     out.code(chosen.as_ref().err().copied()).length(MECHANISMS.len());
     MECHANISMS.into_iter().fold(out, Out::text);
-    session.sasl = chosen.unwrap_or(Sasl::NotBegun);
+    peer.sasl = chosen.unwrap_or(Sasl::NotBegun);
     Ok(true)
 }
 
-pub(super) async fn authenticate(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+pub(super) async fn authenticate(
+    Peer { session, sasl }: &mut Peer,
+    mut from: In,
+    out: &mut Out,
+) -> Read<bool> {
     let message = from.bytes()?;
     let message = std::str::from_utf8(&message).unwrap_or_default();
     let mut reply = String::new();
-    let credentials = match std::mem::replace(&mut session.sasl, Sasl::NotBegun) {
+    let credentials = match std::mem::replace(sasl, Sasl::NotBegun) {
         Sasl::Plain => plain(message),
         Sasl::Bearer => message
             .split('\x01')
@@ -56,7 +61,7 @@ pub(super) async fn authenticate(session: &mut Session, mut from: In, out: &mut 
                 out.fault(0, None)
                     .bytes(exchange.challenge().as_bytes())
                     .since(1, |out| out.i64(0));
-                session.sasl = Sasl::Challenged(Box::new(exchange));
+                *sasl = Sasl::Challenged(Box::new(exchange));
                 return Ok(true);
             }
             None
@@ -76,17 +81,17 @@ pub(super) async fn authenticate(session: &mut Session, mut from: In, out: &mut 
     match gateway.check_member().and(pass) {
         Ok(pass) => {
             session.pass = pass;
-            session.sasl = Sasl::Done;
+            *sasl = Sasl::Done;
             out.fault(0, None).bytes(reply.as_bytes());
         }
         Err(refusal @ (Refusal::NotLoggedIn(_) | Refusal::Denied(_))) => {
             out.fault(0, Some(&Fault::new(Code::SaslAuthenticationFailed, &refusal))).bytes(&[]);
-            session.sasl = Sasl::Failed(refusal);
+            *sasl = Sasl::Failed(refusal);
         }
         // These causes last, and no later answer has room for words. Clients log them, and retry after this code.
         Err(refusal) if gateway.is_isolated() || gateway.why_no_users().is_some() => {
             out.fault(0, Some(&Fault::new(Code::LeaderNotAvailable, &refusal))).bytes(&[]);
-            session.sasl = Sasl::Failed(refusal);
+            *sasl = Sasl::Failed(refusal);
         }
         // Some applications give up after any failed log-in, but all try again after a lost connection.
         Err(refusal) => return Err(refusal.into()),

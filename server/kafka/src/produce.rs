@@ -1,83 +1,21 @@
-//! Producing: a batch, or each of its parts, is one append to the stream of its partition.
-//!
-//! A request is read while it arrives, and is written in *waves* of batches. So its size does not decide its memory.
-
-use std::sync::Arc;
-use std::time::Duration;
+//! Requests with records. One is read while it arrives, so its size does not decide its memory.
 
 use anabranch_base::admission::Outcome;
-use anabranch_core::atlas::access::Verb;
-use anabranch_core::event::ProducerTag;
-use anabranch_core::id::ProducerId;
-use anabranch_core::kafka::Code;
-use anabranch_core::sequencer::Submission;
-use anabranch_core::{Event, Refusal, Request};
-use anabranch_gateway::{AppendError, Call, outcome_of};
-use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use anabranch_gateway::topics::{Ack, Fault, Producing, Session, by_topic};
 
-use super::batch::{Batch, FRAME_BYTES, too_large};
-use super::checked::Checked;
-use super::connection::Session;
-use super::once::{Retry, Writer, Written, birth_of};
-use super::record::{events_with_subjects, produced_ms, timed};
-use super::residency::NOT_HELD;
-use super::sequences::Numbered;
-use super::topics::Partition;
-use super::wire::{Broken, Fault, In, Out, Read};
+use super::wire::{Broken, In, Out, Read};
 
-/// Memory of a wave: while its caller is short of memory, and otherwise.
-const SMALL_WAVE_BYTES: usize = 1024 * 1024;
-const WAVE_BYTES: usize = 16 * 1024 * 1024;
-/// Largest number of batches in a wave.
-const WAVE_BATCHES: usize = 256;
 /// Bytes between two batches of a request, at most.
 const BETWEEN_BYTES: usize = 64 * 1024;
 /// Bytes of the names of a request's topics, which the answer repeats.
 const NAMES_BYTES: usize = 1024 * 1024;
-/// Times that an append may take, whatever the client asks for.
-const WITHIN_MS: std::ops::RangeInclusive<i32> = 1_000..=30_000;
-/// Pause before a part is appended again, unless its refusal names one.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
-
-/// Acknowledgement of a batch. -1 stands for a time or a first offset that is not told.
-#[derive(Clone, Copy)]
-pub(super) struct Ack {
-    offset: i64,
-    append_time: i64,
-    /// First offset of the partition.
-    first: i64,
-}
-
-/// Batch of a request.
-struct Sent {
-    topic: String,
-    partition: i32,
-    numbered: Option<Numbered>,
-    checked: Result<Checked, Fault>,
-}
-
-/// Decision of the caller's quotas about a request without idempotence. It holds for all batches: after one refusal,
-/// some clients send the whole request again.
-enum Verdict {
-    Open,
-    Admitted,
-    Refused(Fault),
-}
 
 pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let transaction = from.since(3, In::optional_text)?.flatten();
-    let transaction = transaction.as_deref();
     let wants_answer = from.i16()? != 0;
-    let within =
-        Duration::from_millis(from.i32()?.clamp(*WITHIN_MS.start(), *WITHIN_MS.end()) as u64);
-    let limit = session.gateway().settings().limits.payload_bytes + FRAME_BYTES;
+    let mut producing = Producing::begin(session, transaction.as_deref(), from.i32()?);
     let mut topics = Vec::new();
-    let mut acks = Vec::new();
-    let mut wave = Vec::new();
-    let mut wave_bytes = 0;
     let mut names_bytes = 0;
-    let mut verdict = Verdict::Open;
     for _ in 0..from.elements()?.unwrap_or_default() {
         from.fill(BETWEEN_BYTES).await;
         let topic = from.text()?;
@@ -88,51 +26,21 @@ pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) 
         let mut partitions = Vec::new();
         for _ in 0..from.elements()?.unwrap_or_default() {
             let partition = from.i32()?;
-            let bytes = from.bytes_up_to(limit).await?;
+            let bytes = from.bytes_up_to(producing.batch_bytes_max()).await?;
             from.fill(BETWEEN_BYTES).await;
             from.tags()?;
-            // A batch that is refused may share its memory with the others.
-            let sent_bytes = bytes.as_ref().map_or(limit, |bytes| bytes.len());
-            let batch = bytes
-                .map_err(|bytes| too_large("bytes of a batch", limit, bytes))
-                .and_then(Batch::decode);
-            let numbered =
-                batch.as_ref().ok().and_then(|batch| session.numbered(&topic, partition, batch));
-            let checked = session.check(&topic, partition, batch, transaction.is_some()).await;
-            wave_bytes +=
-                checked.as_ref().map_or(0, |checked| checked.held.bytes()).max(sent_bytes);
-            wave.push(Sent { topic: topic.clone(), partition, numbered, checked });
+            producing.add(&topic, partition, bytes).await;
             partitions.push((partition, ()));
-            let room =
-                if session.pass.account.has_plenty() { WAVE_BYTES } else { SMALL_WAVE_BYTES };
-            if wave_bytes >= room || wave.len() >= WAVE_BATCHES {
-                acks.extend(
-                    session
-                        .write_wave(std::mem::take(&mut wave), transaction, within, &mut verdict)
-                        .await,
-                );
-                wave_bytes = 0;
-            }
         }
         from.tags()?;
         topics.push((topic, partitions));
     }
-    acks.extend(session.write_wave(wave, transaction, within, &mut verdict).await);
-    let places = topics.iter().flat_map(|(topic, all)| all.iter().map(move |one| (topic, one.0)));
-    for ((topic, partition), ack) in places.zip(&mut acks) {
-        if let Err(fault) = ack {
-            session.give_up_if_cut_off(topic, partition, fault);
-        }
-    }
-    let worst = acks.iter().filter_map(|ack| Some(ack.as_ref().err()?.outcome)).max();
+    let acks = producing.finish(topics).await;
+    let worst = by_topic::entries(&acks).filter_map(|ack| Some(ack.as_ref().err()?.outcome)).max();
     if !wants_answer {
         return worst.map_or(Ok(false), |outcome| Err(Broken::NotWritten(outcome)));
     }
-    let mut acks = acks.into_iter();
-    out.by_topic(topics, |out, ()| {
-        write_ack(out, &acks.next().expect("each batch has its outcome"))
-    });
-    out.throttle(1);
+    out.by_topic(acks, |out, ack| write_ack(out, &ack)).throttle(1);
     // The codes cannot tell a quota from an outage.
     out.outcome = worst.unwrap_or(Outcome::Ok);
     Ok(true)
@@ -149,281 +57,4 @@ fn write_ack<'a>(out: &'a mut Out, ack: &Result<Ack, Fault>) -> &'a mut Out {
         out.structs(wrong, |out, nth| out.i32(*nth).null_text())
             .optional_text(fault.map(|fault| &*fault.why))
     })
-}
-
-/// Returns the append of events that expects nothing.
-pub(super) fn submission(producer: Option<ProducerTag>, events: Vec<Event>) -> Submission {
-    Request { producer, events }.into()
-}
-
-/// Returns the id under which a producer writes one stream.
-pub(super) fn producer_id(producer: &str, stream: &str) -> ProducerId {
-    let hash = blake3::derive_key(
-        "anabranch producer of a Kafka partition",
-        format!("{stream} {producer}").as_bytes(),
-    );
-    ProducerId(*hash.first_chunk().expect("a hash has 32 bytes"))
-}
-
-impl Session {
-    fn numbered(&self, topic: &str, partition: i32, batch: &Batch) -> Option<Numbered> {
-        let (producer, sequences) = batch.producer?;
-        let id = producer_id(
-            &format!("{} {}", producer.id, self.pass.name()),
-            &format!("{topic}-{partition}"),
-        );
-        Some(Numbered { id, epoch: producer.epoch.cast_unsigned().into(), sequences })
-    }
-
-    /// Acknowledges a batch. Clients count on from its offset, so an unknown one is negative up to the last record.
-    pub(super) fn ack(&self, batch: &Checked, offset: Option<u64>) -> Ack {
-        let records: usize = batch.parts.iter().map(|part| part.count).sum();
-        let partition = Partition::Log(batch.stream.clone());
-        let (first, jumps) = (self.kafka.first_at_hand(&partition), self.kafka.jumps(&partition));
-        Ack {
-            offset: offset.map_or(-(records as i64), |offset| jumps.offset(offset).cast_signed()),
-            append_time: -1,
-            first: first.map_or(-1, |first| jumps.end(first).cast_signed()),
-        }
-    }
-
-    async fn write_wave(
-        &mut self,
-        mut wave: Vec<Sent>,
-        transaction: Option<&str>,
-        within: Duration,
-        verdict: &mut Verdict,
-    ) -> Vec<Result<Ack, Fault>> {
-        if let Some(id) = transaction {
-            return self.stage(id, wave.into_iter().map(|sent| sent.checked).collect()).await;
-        }
-        // From here on, the gateway counts the events.
-        for whole in wave
-            .iter_mut()
-            .flat_map(|sent| &mut sent.checked)
-            .filter(|batch| batch.events.is_some())
-        {
-            whole.held.set(0);
-        }
-        let numbered: Vec<_> = wave.iter().map(|sent| sent.numbered).collect();
-        let mut wave = wave.into_iter().peekable();
-        let mut written = Vec::new();
-        if matches!(verdict, Verdict::Open)
-            && self.pass.limits_appends()
-            && let Some(first) = wave.next_if(|sent| sent.numbered.is_none())
-        {
-            let first = self.write_batch(first, within, verdict).await;
-            *verdict = match &first {
-                Ok(_) => Verdict::Admitted,
-                Err(
-                    quota @ Fault {
-                        code: Code::NotEnoughReplicas, outcome: Outcome::Refused, ..
-                    },
-                ) => Verdict::Refused(quota.clone()),
-                Err(_) => Verdict::Open,
-            };
-            written.push(first);
-        }
-        written.extend(join_all(wave.map(|sent| self.write_batch(sent, within, verdict))).await);
-        for (numbered, written) in numbered.into_iter().zip(&written) {
-            if let Some(batch) = numbered {
-                let since = written.as_ref().ok().and_then(|(_, since)| *since);
-                self.outcomes.note(batch, written.is_ok(), since);
-            }
-        }
-        written.into_iter().map(|written| Ok(written?.0)).collect()
-    }
-
-    /// Appends the parts of a batch that are not there. Also returns a time before which the last one was not written.
-    async fn write_batch(
-        &self,
-        sent: Sent,
-        within: Duration,
-        verdict: &Verdict,
-    ) -> Result<(Ack, Option<Instant>), Fault> {
-        let mut batch = sent.checked?;
-        if let Verdict::Refused(fault) = verdict {
-            return Err(fault.clone());
-        }
-        let mut since = sent.numbered.and_then(|batch| self.outcomes.since(batch));
-        let mut offset = None;
-        let mut append_time = -1;
-        let mut records = 0;
-        for part in &batch.parts {
-            let began = Instant::now();
-            let attempt = Attempt {
-                stream: &batch.stream,
-                part,
-                numbered: sent.numbered,
-                since,
-                is_first: records == 0,
-                is_continuation: records > 0 || matches!(verdict, Verdict::Admitted),
-                within,
-            };
-            let written = self.write_part(attempt, batch.events.take()).await.map_err(|fault| {
-                let partition =
-                    self.kafka.partition(&self.pass, &[Verb::Append], &sent.topic, sent.partition);
-                if fault.code == Code::InvalidRecord
-                    && partition != Ok(Partition::Log(batch.stream.clone()))
-                {
-                    return Fault::new(Code::UnknownTopicOrPartition, "the topic is deleted");
-                }
-                after_records(fault, records)
-            })?;
-            since = written.is_new.then_some(began);
-            // Another producer may have written between two parts.
-            offset = if records == 0 {
-                Some(written.offset)
-            } else {
-                offset.filter(|first| first + records == written.offset)
-            };
-            if part.has_append_time {
-                append_time = written.stamp.unix_ms().cast_signed();
-            }
-            records += part.count as u64;
-        }
-        Ok((Ack { append_time, ..self.ack(&batch, offset) }, since))
-    }
-
-    /// Appends a part, unless it is there. Waits for a full queue, because some clients would send their whole request again.
-    /// A later part waits out every passing refusal: without idempotence, a retry would repeat the earlier parts.
-    async fn write_part(
-        &self,
-        attempt: Attempt<'_>,
-        mut events: Option<Vec<Event>>,
-    ) -> Result<Written, Fault> {
-        let Attempt { stream, part, since, is_first, is_continuation, within, .. } = attempt;
-        let writer = Writer {
-            gateway: self.gateway(),
-            searches: &self.kafka.searches,
-            call: Call { is_continuation, ..Call::new(Arc::clone(&self.pass), Some(within)) },
-            deadline: Instant::now() + within,
-        };
-        loop {
-            let events = match events.take() {
-                Some(events) => events,
-                None => timed(part, events_with_subjects(stream, part.records()?)?),
-            };
-            let written =
-                if let Some((batch, (producer, sequences))) = attempt.numbered.zip(part.producer) {
-                    let numbered = Numbered { sequences, ..batch };
-                    let retry = Retry {
-                        tag: numbered.tag(sequences.next),
-                        previous: Some(numbered.tag(sequences.first)),
-                        floor: birth_of(
-                            producer.id,
-                            self.kafka.state().region(|region| region.newest_stamp()),
-                        ),
-                        since,
-                        made_ms: Some(produced_ms(&events[0])),
-                    };
-                    if is_first
-                        && let Some(written) =
-                            self.check_order(&writer, numbered, retry, &events).await?
-                    {
-                        return Ok(written);
-                    }
-                    writer.append_once(retry, submission(None, events)).await
-                } else {
-                    writer.append(submission(None, events).into()).await
-                };
-            let Err(AppendError::Refused(refusal)) = &written else { return Ok(written?) };
-            let waits = if is_first { refusal.is_queue_full() } else { refusal.retryable() };
-            let pause = refusal.retry_after().unwrap_or(RETRY_AFTER);
-            if !waits || Instant::now() + pause + within / 2 >= writer.deadline {
-                return Ok(written?);
-            }
-            let _held = self.pass.account.count(part.bytes());
-            sleep(pause).await;
-        }
-    }
-
-    /// Refuses a batch that would leave a gap in the sequences. Returns its place if it turns out to be written.
-    async fn check_order(
-        &self,
-        writer: &Writer<'_>,
-        batch: Numbered,
-        retry: Retry,
-        events: &[Event],
-    ) -> Result<Option<Written>, Fault> {
-        let is_next = || {
-            self.outcomes
-                .is_next(batch, |tag| self.kafka.state().region(|region| region.has_written(tag)))
-        };
-        if is_next() {
-            return Ok(None);
-        }
-        // After a gap, producers send the batch again in a new epoch. So this node must not be behind the home.
-        let is_sure = !self.outcomes.awaits_retry(batch)
-            && self.kafka.await_written(&Partition::Log(events[0].stream.clone())).await;
-        if is_next() {
-            return Ok(None);
-        }
-        // The region may remember only later batches of the producer.
-        let found = writer.find(retry, &submission(None, events.to_vec()).into()).await?;
-        let code = if is_sure { Code::OutOfOrderSequenceNumber } else { Code::NotEnoughReplicas };
-        let why = "the batch before this one is not written";
-        found.map(Some).map_err(|_| Fault { outcome: Outcome::Refused, ..Fault::new(code, why) })
-    }
-}
-
-/// Append of one part of a batch.
-#[derive(Clone, Copy)]
-struct Attempt<'a> {
-    stream: &'a str,
-    part: &'a Batch,
-    /// The whole batch, if its producer is idempotent.
-    numbered: Option<Numbered>,
-    /// Time before which the part was not written, if one is known.
-    since: Option<Instant>,
-    is_first: bool,
-    /// True if the quotas have admitted its batch or its request.
-    is_continuation: bool,
-    within: Duration,
-}
-
-/// Returns the fault for a batch whose first records are written.
-fn after_records(fault: Fault, records: u64) -> Fault {
-    if records == 0 {
-        return fault;
-    }
-    let Fault { code, why, outcome, .. } = fault;
-    // These codes would say that nothing is written.
-    let is_passing = matches!(code, Code::NotEnoughReplicas | Code::NotLeaderOrFollower);
-    let code = if is_passing { Code::RequestTimedOut } else { code };
-    let why = format!("the first {records} records are written; then: {why}");
-    Fault { outcome, ..Fault::new(code, why) }
-}
-
-impl From<AppendError> for Fault {
-    fn from(error: AppendError) -> Self {
-        let code = match &error {
-            AppendError::Refused(refusal) => match refusal {
-                Refusal::Withheld(_) => NOT_HELD,
-                Refusal::NotNow(why) if why.field == "home" => NOT_HELD,
-                Refusal::Invalid(why) if why.field == "regions" => Code::NotEnoughReplicas,
-                Refusal::Invalid(invalid) if invalid.actual > invalid.limit => {
-                    Code::MessageTooLarge
-                }
-                Refusal::Invalid(_)
-                | Refusal::NotNow(_)
-                | Refusal::TimerState { .. }
-                | Refusal::Tombstoned { .. } => Code::InvalidRecord,
-                Refusal::Denied(_) | Refusal::NotLoggedIn(_) => Code::TopicAuthorizationFailed,
-                Refusal::Fenced { .. } => Code::InvalidProducerEpoch,
-                Refusal::SequenceReused { .. } => Code::OutOfOrderSequenceNumber,
-                Refusal::NotLeader { .. }
-                | Refusal::NoLeader { .. }
-                | Refusal::NotMember { .. } => Code::NotLeaderOrFollower,
-                // Nothing was written, and the client tries again.
-                _ => Code::NotEnoughReplicas,
-            },
-            AppendError::Forgotten { .. } => Code::UnknownProducerId,
-            AppendError::RegionsShort { .. }
-            | AppendError::Unconfirmed { .. }
-            | AppendError::Unknown { .. } => Code::RequestTimedOut,
-        };
-        let fault = Self::new(code, &error);
-        Self { outcome: outcome_of(&error.into()), ..fault }
-    }
 }

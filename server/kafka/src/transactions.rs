@@ -1,177 +1,20 @@
-//! Requests of transactional producers, and ids for idempotent ones.
+//! Requests of transactional producers, and for the ids of idempotent ones.
 
-use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::kafka::transaction::{Answer, Producer, Request};
-use anabranch_core::kafka::{Code, is_id};
-use bytes::Bytes;
+use anabranch_core::kafka::transaction::Producer;
+use anabranch_gateway::topics::Session;
 
-use super::batch::Batch;
-use super::checked::Checked;
-use super::connection::Session;
-use super::coordinator::ask_transaction;
-use super::once::new_producer;
-use super::produce::Ack;
-use super::wire::{Fault, In, Out, Read};
-
-/// Bytes of the batches that are staged at once. They share an append with the state of their transaction.
-const STAGE_BYTES: usize = 2 * 1024 * 1024;
+use super::wire::{In, Out, Read};
 
 pub(super) fn read_producer(from: &mut In) -> Read<Producer> {
     Ok(Producer { id: from.i64()?, epoch: from.i16()? })
-}
-
-impl Session {
-    /// Asks the coordinator of a transactional id, for a caller who may append something.
-    async fn ask_transaction(
-        &self,
-        id: &str,
-        request: Request,
-        batches: Vec<Bytes>,
-    ) -> Result<Answer, Code> {
-        self.pass
-            .check_some(&Verb::Append.on(Streams::ALL))
-            .map_err(|_| Code::TransactionalIdAuthorizationFailed)?;
-        self.check_not_sealed(Code::TransactionalIdAuthorizationFailed)
-            .map_err(|fault| fault.code)?;
-        ask_transaction(self.gateway(), &self.pass.on_behalf(), id, request, batches).await
-    }
-
-    /// Lets the open transaction commit offsets of a group, and returns its ticket.
-    pub(super) async fn add_group(
-        &self,
-        id: &str,
-        producer: Producer,
-        group: &str,
-    ) -> Result<String, Code> {
-        if !is_id(group) {
-            return Err(Code::InvalidGroupId);
-        }
-        self.check_group(group).await?;
-        match self
-            .ask_transaction(id, Request::Add(producer, Some(group.to_owned())), Vec::new())
-            .await?
-        {
-            Answer::Open(ticket) => Ok(ticket),
-            _ => Err(Code::InvalidTxnState),
-        }
-    }
-
-    /// Stores batches aside, and returns the outcome for each one.
-    pub(super) async fn stage(
-        &self,
-        id: &str,
-        mut batches: Vec<Result<Checked, Fault>>,
-    ) -> Vec<Result<Ack, Fault>> {
-        let mut sender = None;
-        let mut parts = Vec::new();
-        for batch in &mut batches {
-            let Ok(checked) = batch else { continue };
-            match checked.parts[0].producer {
-                None => {
-                    *batch = Err(Fault::new(
-                        Code::InvalidRecord,
-                        "a batch of a transaction must name its producer",
-                    ))
-                }
-                Some((producer, _)) if *sender.get_or_insert(producer) != producer => {
-                    *batch = Err(Code::InvalidProducerEpoch.into())
-                }
-                Some(_) => {
-                    checked.held.set(checked.parts.iter().map(Batch::bytes).sum());
-                    parts.extend(
-                        checked.parts.iter().map(|part| (checked.stream.clone(), part.clone())),
-                    );
-                }
-            }
-        }
-        let mut placed = Vec::new();
-        while let Some(sender) = sender.filter(|_| placed.len() < parts.len()) {
-            let mut bytes = 0;
-            let rest = &parts[placed.len()..];
-            let some = rest
-                .iter()
-                .take_while(|(_, part)| {
-                    bytes += part.bytes();
-                    bytes <= STAGE_BYTES
-                })
-                .count();
-            match self.stage_parts(id, sender, &rest[..some]).await {
-                Ok(each) if each.len() == some => placed.extend(each),
-                failed => {
-                    placed.resize(parts.len(), Err(failed.err().unwrap_or(Code::InvalidTxnState)))
-                }
-            }
-        }
-        let mut placed = placed.into_iter();
-        let ack = |batch: Result<Checked, Fault>| {
-            let batch = batch?;
-            let offset = placed
-                .by_ref()
-                .take(batch.parts.len())
-                .reduce(|first, later| first.and(later).and(first));
-            Ok(self.ack(&batch, offset.expect("each part has its outcome")?))
-        };
-        batches.into_iter().map(ack).collect()
-    }
-
-    /// Returns the offset of each part, if the coordinator tells it.
-    async fn stage_parts(
-        &self,
-        id: &str,
-        sender: Producer,
-        parts: &[(String, Batch)],
-    ) -> Result<Vec<Result<Option<u64>, Code>>, Code> {
-        let heads = parts
-            .iter()
-            .filter_map(|(stream, part)| Some((stream.clone(), part.producer?.1)))
-            .collect();
-        let bodies = parts.iter().map(|(_, part)| part.to_stage()).collect();
-        let request = Request::Place(sender, heads);
-        match self.ask_transaction(id, request, bodies).await {
-            Ok(Answer::Placed(each)) => Ok(each),
-            Ok(Answer::Staged(each)) => Ok(each.into_iter().map(|one| one.map(|_| None)).collect()),
-            Ok(_) => Err(Code::InvalidTxnState),
-            // Producers do not expect these codes from a partition.
-            Err(Code::CoordinatorNotAvailable | Code::ConcurrentTransactions) => {
-                Err(Code::RequestTimedOut)
-            }
-            Err(code) => Err(code),
-        }
-    }
 }
 
 pub(super) async fn init(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let id = from.optional_text()?;
     let timeout_ms = from.i32()?.max(0).cast_unsigned();
     let known = from.since(3, read_producer)?.filter(|known| known.id >= 0);
-    let nonce = session.kafka.random();
-    let newest = session.kafka.state().region(|region| region.newest_stamp());
-    let begun = match id {
-        Some(id) => {
-            session
-                .ask_transaction(
-                    &id,
-                    Request::Init {
-                        user: session.pass.name().to_owned(),
-                        nonce,
-                        timeout_ms,
-                        known,
-                    },
-                    Vec::new(),
-                )
-                .await
-        }
-        None => session
-            .pass
-            .check_some(&Verb::Append.on(Streams::ALL))
-            .map(|()| Answer::Producer(Producer { id: new_producer(newest, nonce), epoch: 0 }))
-            .map_err(|_| Code::ClusterAuthorizationFailed),
-    };
-    let producer = if let Ok(Answer::Producer(producer)) = begun {
-        producer
-    } else {
-        Producer { id: -1, epoch: -1 }
-    };
+    let begun = session.begin_producer(id.as_deref(), timeout_ms, known).await;
+    let producer = begun.unwrap_or(Producer { id: -1, epoch: -1 });
     out.throttle(0).code(begun.err()).i64(producer.id).i16(producer.epoch);
     Ok(true)
 }
@@ -183,27 +26,10 @@ pub(super) async fn add_partitions(
 ) -> Read<bool> {
     let id = from.text()?;
     let producer = read_producer(&mut from)?;
-    let mut checked = Vec::new();
-    for (topic, partitions) in from.structs(|from| Ok((from.text()?, from.list(In::i32)?)))? {
-        // Producers ask again after this code.
-        let created = session.create_announced(&topic).await.map_err(|fault| match fault.code {
-            Code::RequestTimedOut | Code::NotEnoughReplicas => Code::UnknownTopicOrPartition,
-            code => code,
-        });
-        let check = |partition| {
-            (
-                partition,
-                created.and_then(|()| {
-                    session.kafka.partition(&session.pass, &[Verb::Append], &topic, partition)
-                }),
-            )
-        };
-        let partitions = partitions.into_iter().map(check).collect();
-        checked.push((topic, partitions));
-    }
-    // The coordinator learns of a partition with its first batch.
-    let added = session.ask_transaction(&id, Request::Add(producer, None), Vec::new()).await.err();
-    out.throttle(0).by_topic(checked, |out, checked| out.code(checked.err().or(added)));
+    let topics =
+        from.structs(|from| Ok((from.text()?, from.list(|from| Ok((from.i32()?, ())))?)))?;
+    let codes = session.add_partitions(&id, producer, topics).await;
+    out.throttle(0).by_topic(codes, Out::code);
     Ok(true)
 }
 
@@ -218,8 +44,7 @@ pub(super) async fn add_offsets(session: &mut Session, mut from: In, out: &mut O
 pub(super) async fn end(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let id = from.text()?;
     let producer = read_producer(&mut from)?;
-    let request = if from.bool()? { Request::Commit(producer) } else { Request::Abort(producer) };
-    let ended = session.ask_transaction(&id, request, Vec::new()).await;
+    let ended = session.end_transaction(&id, producer, from.bool()?).await;
     out.throttle(0).code(ended.err());
     Ok(true)
 }

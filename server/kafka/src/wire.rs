@@ -8,13 +8,16 @@
 use anabranch_base::admission::Outcome;
 use anabranch_core::codec::Put;
 use anabranch_core::kafka::Code;
+use anabranch_gateway::topics::parse::{Malformed, take, varint};
+use anabranch_gateway::topics::{ByTopic, Fault, of_code};
 use bytes::{Buf, Bytes};
 use tokio::sync::mpsc;
 
-use super::counted::of_code;
-
 /// Largest number of elements in all arrays of a request. Each takes far more memory than bytes.
 const ELEMENTS_MAX: usize = 32 * 1024;
+
+/// Value for permissions that are not told.
+pub(super) const NOT_TOLD: i32 = i32::MIN;
 
 /// Reason why a connection cannot continue.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +36,12 @@ pub(super) enum Broken {
     Io(#[from] std::io::Error),
 }
 
+impl From<Malformed> for Broken {
+    fn from(Malformed(why): Malformed) -> Self {
+        Self::Malformed(why)
+    }
+}
+
 impl From<bytes::TryGetError> for Broken {
     fn from(_: bytes::TryGetError) -> Self {
         Self::Malformed("it ends early")
@@ -40,33 +49,6 @@ impl From<bytes::TryGetError> for Broken {
 }
 
 pub(super) type Read<T> = Result<T, Broken>;
-
-/// Entries for partitions, by topic, in the order of a message.
-pub(super) type ByTopic<T> = Vec<(String, Vec<(i32, T)>)>;
-
-/// Error for a client.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fault {
-    pub(super) code: Code,
-    /// Words, for the versions that have room for them.
-    pub(super) why: String,
-    /// Outcome for the metrics.
-    pub(super) outcome: Outcome,
-    /// Places of the records in a batch that have caused it.
-    pub(super) records: Vec<i32>,
-}
-
-impl Fault {
-    pub(super) fn new(code: Code, why: impl ToString) -> Self {
-        Self { code, why: why.to_string(), outcome: of_code(code), records: Vec::new() }
-    }
-}
-
-impl From<Code> for Fault {
-    fn from(code: Code) -> Self {
-        Self::new(code, format!("{code:?}"))
-    }
-}
 
 /// The rest of a request.
 pub(super) struct In {
@@ -104,7 +86,7 @@ impl In {
         let length = self.length()?.unwrap_or_default();
         if length <= limit {
             self.fill(length).await;
-            return take(&mut self.bytes, length).map(Ok);
+            return Ok(Ok(take(&mut self.bytes, length)?));
         }
         let mut left = length;
         while left > 0 {
@@ -158,7 +140,7 @@ impl In {
     }
     pub(super) fn bytes(&mut self) -> Read<Bytes> {
         let length = self.length()?.unwrap_or_default();
-        take(&mut self.bytes, length)
+        Ok(take(&mut self.bytes, length)?)
     }
 
     /// Reads the length of an array, which may be null.
@@ -219,26 +201,6 @@ impl In {
             usize::try_from(self.i32()?).ok()
         })
     }
-}
-
-pub(super) fn take(bytes: &mut Bytes, length: usize) -> Read<Bytes> {
-    if length <= bytes.len() {
-        Ok(bytes.split_to(length))
-    } else {
-        Err(Broken::Malformed("it ends early"))
-    }
-}
-
-pub(super) fn varint(bytes: &mut impl Buf) -> Read<u64> {
-    let mut value = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = bytes.try_get_u8()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok(value);
-        }
-    }
-    Err(Broken::Malformed("a varint is too long"))
 }
 
 /// An answer, as far as it is written.
@@ -379,19 +341,18 @@ impl Out {
     }
 }
 
-/// Replaces the entry of each partition.
-pub(super) fn map<T, U>(topics: ByTopic<T>, mut each: impl FnMut(&str, i32, T) -> U) -> ByTopic<U> {
-    let topic = |(topic, partitions): (String, Vec<(i32, T)>)| {
-        let partitions = partitions
-            .into_iter()
-            .map(|(partition, one)| (partition, each(&topic, partition, one)))
-            .collect();
-        (topic, partitions)
-    };
-    topics.into_iter().map(topic).collect()
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Returns the entries of all partitions.
-pub(super) fn entries<T>(topics: &ByTopic<T>) -> impl Iterator<Item = &T> {
-    topics.iter().flat_map(|(_, partitions)| partitions).map(|(_, one)| one)
+    #[test]
+    fn an_array_cannot_claim_more_memory_than_its_limit() {
+        let array = |length: i32| {
+            In::new([&length.to_be_bytes()[..], &[0; 80_000]].concat().into())
+                .list(In::text)
+                .map(|all| all.len())
+        };
+        assert_eq!(array(32_768).unwrap(), 32_768);
+        assert!(array(32_769).is_err() && array(i32::MAX).is_err());
+    }
 }

@@ -20,8 +20,9 @@ use tonic::{Code, Status, Streaming};
 use super::KurrentDb;
 use super::error::{details, plain, refused, too_large};
 use super::event::{expectation_of, id_of, named, new_event};
+use super::gathered::Gathered;
 use super::streams::{appended, flag, revision_in};
-use super::write::{Fault, Gathered, Violation, Written};
+use anabranch_gateway::kurrentdb::{Fault, Violation, Written};
 
 /// Largest number of appends that one call has open. Further ones wait on the wire.
 const OPEN_MAX: usize = 1_024;
@@ -108,6 +109,7 @@ impl KurrentDb {
         let mut behind = events.len() as u64;
         let call = Call { within: Some(within?), ..call.clone() };
         let all = self
+            .streams
             .append_events(&call, events, vec![first.check.clone()])
             .await
             .ok()
@@ -148,12 +150,13 @@ impl KurrentDb {
             }
             None => {
                 let call = Call { within: Some(within), ..call.clone() };
-                self.append_events(
-                    &call,
-                    std::mem::take(&mut batch.gathered.events),
-                    vec![batch.check],
-                )
-                .await
+                self.streams
+                    .append_events(
+                        &call,
+                        std::mem::take(&mut batch.gathered.events),
+                        vec![batch.check],
+                    )
+                    .await
             }
         };
         counted.end_as(match &result {

@@ -1,17 +1,13 @@
 //! Errors, in the form from which KurrentDB's clients make their typed exceptions. Some clients parse the texts.
 
-use std::sync::Arc;
-
+use anabranch_core::Limits;
 use anabranch_core::sequencer::Expected;
-use anabranch_core::{Limits, Refusal};
-use anabranch_log::store::StoreError;
-use anabranch_proto::convert::{refusal_of, refusal_status};
+use anabranch_gateway::kurrentdb::Violation;
+pub(super) use anabranch_gateway::kurrentdb::{exception, plain, refused};
+use anabranch_proto::convert::refusal_of;
 use anabranch_proto::well_known::Any;
 use anabranch_proto::{Message, kurrentdb as wire};
-use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
-
-use super::write::Violation;
 
 /// Puts a status that a layer of the API or the router has made into these clients' words.
 pub(super) fn reword(path: &str, status: Status) -> Option<Status> {
@@ -33,49 +29,8 @@ pub(super) fn reword(path: &str, status: Status) -> Option<Status> {
     )))
 }
 
-/// Returns a status of our API without its details. A client that does not know them would not try again.
-pub(super) fn plain(status: Status) -> Status {
-    let message = status.message();
-    let mut plain = match status.code() {
-        Code::PermissionDenied => exception(Code::PermissionDenied, message, "access-denied", &[]),
-        Code::ResourceExhausted => Status::unavailable(message),
-        code => Status::new(code, message),
-    };
-    // The metrics need the details. A source is not sent.
-    plain.set_source(Arc::new(status));
-    plain
-}
-
-pub(super) fn refused(refusal: impl Into<Refusal>) -> Status {
-    plain(refusal_status(refusal.into()))
-}
-
-pub(super) fn unreadable(error: StoreError) -> Status {
-    plain(anabranch_gateway::refusal::of_read(error.into()))
-}
-
-pub(super) fn keeps_changing() -> Status {
-    Status::unavailable("the streams of the append keep changing; nothing was written")
-}
-
 pub(super) fn missing(field: &str) -> Status {
     Status::invalid_argument(format!("the request has no {field}"))
-}
-
-/// Returns a status with the name of an exception, and its facts. Leaves out a fact that a header cannot carry.
-pub(super) fn exception(
-    code: Code,
-    message: &str,
-    name: &str,
-    facts: &[(&'static str, &str)],
-) -> Status {
-    let mut status = Status::new(code, message);
-    for (key, value) in [("exception", name)].iter().chain(facts) {
-        if let Some(value) = MetadataValue::try_from(*value).ok().filter(|_| value.is_ascii()) {
-            status.metadata_mut().insert(*key, value);
-        }
-    }
-    status
 }
 
 pub(super) fn not_leader(address: &str) -> Status {

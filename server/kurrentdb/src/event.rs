@@ -21,9 +21,9 @@ use serde_json::value::RawValue;
 use tonic::Status;
 
 use super::error::missing;
-use super::link::PIN;
-use super::marker::DELETES;
 use super::{subject, tags};
+use anabranch_gateway::kurrentdb::DELETES;
+use anabranch_gateway::kurrentdb::link::PIN;
 
 /// Keys of the facts that KurrentDB keeps with each event. The content type is also a key of our metadata.
 pub(super) const TYPE: &str = "type";

@@ -1,16 +1,16 @@
 //! Sources of events, and filters of `$all`.
 
-pub(super) use anabranch_views::read::names::{Filter, Wanted};
+pub(super) use anabranch_gateway::kurrentdb::names::{Filter, Wanted};
 
 use anabranch_core::event::category;
 use anabranch_core::retention::settings_of;
+use anabranch_gateway::kurrentdb::names::FilterError;
 use anabranch_gateway::reads::reading::withheld_type;
 use anabranch_proto::{kurrentdb as wire, v1};
-use anabranch_views::read::names::FilterError;
 use tonic::Status;
 
 use super::event::type_of;
-use super::marker::DELETES;
+use anabranch_gateway::kurrentdb::DELETES;
 
 /// Events that a client reads, as it names them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,39 +1,28 @@
 //! The protocol of KurrentDB's clients (docs/migrate/kurrentdb.md, ADR 0031).
 //!
-//! This room only translates. It appends through the gateway, reads and consumes through the node's own services, and
-//! keeps nothing that must survive. Three ideas carry it:
-//!
-//! - An append is answered once this node holds it, also if another region wrote it. These clients have no session
-//!   token, and expect to read what they wrote ([`mod@write`]).
-//! - A position names the log that it counts in. Another region finds the same place in its own log ([`position`]).
-//! - Settings and deletions are records of retention, in one append with the event that clients see ([`settings`]).
+//! It reads their requests, and writes the answers. The rules are in [`anabranch_gateway::kurrentdb`].
 
 mod batch;
 mod discovery;
 mod error;
 pub mod event;
 mod filter;
-pub mod link;
-mod marker;
-mod position;
+mod gathered;
 mod read;
 mod records;
-pub mod settings;
 mod show;
 mod streams;
 pub mod subject;
 mod subscriptions;
 mod tags;
 mod withheld;
-mod write;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::grpc::Beside;
 use anabranch_base::grpc::encoded::with_bodies;
-use anabranch_core::planted::{self, Bug};
-use anabranch_core::{Context, ReadOrder};
+use anabranch_core::ReadOrder;
+use anabranch_gateway::kurrentdb::Streams;
 use anabranch_gateway::{Call, Gateway, Leader};
 use anabranch_proto::kurrentdb::gossip_server::GossipServer;
 use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubscriptionsServer;
@@ -41,8 +30,6 @@ use anabranch_proto::kurrentdb::projections_server::ProjectionsServer;
 use anabranch_proto::kurrentdb::server_features_server::ServerFeaturesServer;
 use anabranch_proto::kurrentdb::streams_server::StreamsServer;
 use anabranch_proto::kurrentdb_v2::streams_service_server::StreamsServiceServer;
-use anabranch_shard::ShardState;
-use tokio::time::Instant;
 use tonic::service::Routes;
 use tonic::{Request, Status};
 
@@ -64,21 +51,16 @@ pub struct KurrentDb {
     gateway: Gateway,
     port: Port,
     hubs: subscriptions::Hubs,
-    outlines: Arc<link::Outlines>,
+    streams: Streams,
 }
 
 impl KurrentDb {
     /// Returns the services, to be served beside ours.
     pub fn beside(gateway: &Gateway, port: Port) -> Beside {
-        let all = Self {
-            gateway: gateway.clone(),
-            port,
-            hubs: Default::default(),
-            outlines: Arc::default(),
-        };
-        if gateway.shards().count() > 1 {
+        let Some(streams) = Streams::of(gateway) else {
             return Beside { reword: error::needs_one_shard, ..Beside::default() };
-        }
+        };
+        let all = Self { gateway: gateway.clone(), port, hubs: Default::default(), streams };
         let bytes_max = gateway.settings().limits.message_bytes();
         let streams = StreamsServer::new(all.clone()).max_decoding_message_size(bytes_max);
         let routes = Routes::new(with_bodies(streams))
@@ -94,11 +76,6 @@ impl KurrentDb {
 
     fn gateway(&self) -> &Gateway {
         &self.gateway
-    }
-
-    /// Returns the applied state. `$all` is one log, so this protocol needs a region with one shard.
-    fn state(&self) -> &Arc<ShardState> {
-        self.gateway().shard_of_access().state()
     }
 
     fn order(&self) -> ReadOrder {
@@ -127,25 +104,5 @@ impl KurrentDb {
             Leader::Here => Ok(()),
             Leader::At(address) => Err(error::not_leader(&address)),
         }
-    }
-
-    /// Returns the time at which a call that begins now must be answered.
-    fn deadline(&self, call: &Call) -> Instant {
-        Instant::now()
-            + anabranch_gateway::with_margin(
-                call.within.unwrap_or(self.gateway().settings().append_within),
-            )
-    }
-
-    /// Waits until this node holds what a caller has written.
-    async fn await_written(&self, written: &Context, deadline: Instant) -> Result<(), Status> {
-        if planted::is(Bug::KurrentDbAnswersEarly) {
-            return Ok(());
-        }
-        self.state().await_context(written, deadline).await.map_err(|_| {
-            Status::deadline_exceeded(
-                "it was written, but has not reached this node yet; repeat the call",
-            )
-        })
     }
 }

@@ -3,17 +3,16 @@
 mod passed;
 mod stored;
 
+use anabranch_base::env::blocking;
+use anabranch_gateway::kurrentdb::{Coarse, Overdue};
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
-use anabranch_base::env::blocking;
 use anabranch_base::grpc::encoded::Messages;
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::event::category;
 use anabranch_core::happened::{TIME_KEY, parse_time};
-use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED, settings_of};
-use anabranch_core::{Context, Cursor, Incarnation, ReadOrder};
-use anabranch_gateway::reads::reading::is_deleted_by_now;
+use anabranch_core::retention::{DELETED, TOMBSTONED, settings_of};
+use anabranch_core::{Cursor, Incarnation, ReadOrder};
 use anabranch_gateway::reads::runs::Run;
 use anabranch_gateway::{Call, Pass};
 use anabranch_proto::convert::read_order;
@@ -23,22 +22,20 @@ use anabranch_proto::v1::read_request::{All, End, From, Start, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::well_known::Timestamp;
 use anabranch_proto::{kurrentdb as wire, v1};
-use anabranch_views::read::{self, is_cut};
-use anabranch_views::retention::too_many;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use tonic::Status;
 
 use super::KurrentDb;
-use super::error::{deleted, missing, plain, refused, unreadable};
+use super::error::{deleted, missing, plain, refused};
 use super::event::{IMPORTED_FROM, Uuids, dot_in, name_of, named};
 use super::filter::{Filter, Source, compile, lets_pass, wanted};
-use super::position::{Log, Place, Side};
 use super::show::Show;
 use super::streams::position;
 use super::subscriptions::check_not_internal;
-use super::write::State;
+use anabranch_gateway::kurrentdb::State;
+use anabranch_gateway::kurrentdb::{Log, Place, Side};
 use passed::Passed;
 use stored::Stored;
 
@@ -91,25 +88,12 @@ impl Begin {
     }
 }
 
-/// Events of a stream that are beyond its limits. Leaders delete them only some seconds later.
-#[derive(Default)]
-struct Overdue {
-    too_many: Context,
-    until_ms: u64,
-}
-
-impl Overdue {
-    fn has(&self, event: &v1::RecordedEvent) -> bool {
-        let imported_ms = || {
-            event
-                .metadata
-                .get(IMPORTED_FROM)
-                .and_then(|_| parse_time(event.metadata.get(TIME_KEY)?))
-        };
-        (self.until_ms > 0 && imported_ms().unwrap_or(event.unix_ms) <= self.until_ms)
-            || (!self.too_many.is_empty()
-                && dot_in(event).is_some_and(|dot| self.too_many.covers_dot(&dot)))
-    }
+fn is_overdue(Overdue { too_many, until_ms }: &Overdue, event: &v1::RecordedEvent) -> bool {
+    let imported_ms = || {
+        event.metadata.get(IMPORTED_FROM).and_then(|_| parse_time(event.metadata.get(TIME_KEY)?))
+    };
+    (*until_ms > 0 && imported_ms().unwrap_or(event.unix_ms) <= *until_ms)
+        || (!too_many.is_empty() && dot_in(event).is_some_and(|dot| too_many.covers_dot(&dot)))
 }
 
 /// Message for the client. An event is shown only when its turn comes, because its link may lead to a large one.
@@ -171,9 +155,9 @@ impl KurrentDb {
         };
         let left = options.count.unwrap_or(u64::MAX);
         let not_found = Content::StreamNotFound(wire::AboutStream { stream: named(&*source) });
-        let life = self.life();
+        let life = self.streams.life();
         // Taken before the start is checked: a restore that this node learns of in between must not pass unseen.
-        let global = self.global_marks();
+        let global = self.streams.global_marks();
         let mut request = self.request(&pass, Source::of(&source), begin, way).await?;
         let global =
             if request.order() == v1::Order::Global { global? } else { Default::default() };
@@ -194,11 +178,11 @@ impl KurrentDb {
                 }
                 _ => {}
             }
-            overdue = self.overdue(stream).await?;
+            overdue = self.streams.overdue(stream).await?;
             if let Some(of) =
                 settings_of(stream).filter(|_| way == Way::Backwards && begin == Begin::End)
             {
-                settings = Some(self.shown_settings(of).await?);
+                settings = Some(self.streams.shown_settings(of).await?);
             }
         }
         let every = |filter: &wire::Filter| {
@@ -218,7 +202,7 @@ impl KurrentDb {
                 let sends_all = matches!(Source::of(&source), Source::All | Source::Stream(_))
                     && overdue.until_ms == 0
                     && overdue.too_many.is_empty();
-                let most = left.saturating_add(self.markers_max(&source));
+                let most = left.saturating_add(self.streams.markers_max(&source));
                 request.max_events = if sends_all { most } else { 0 };
                 Filter::default()
             }
@@ -228,7 +212,7 @@ impl KurrentDb {
         let passed = (is_all && checkpoints.is_some()).then(|| Passed::before(&request));
         let coarse = match Source::of(&source) {
             Source::All => Some(filter.coarse()),
-            Source::Category(_) => Some(read::Filter { with_settings: true, ..Default::default() }),
+            Source::Category(_) => Some(Coarse { with_settings: true, ..Default::default() }),
             Source::Type(_) | Source::Stream(_) => None,
         };
         let frames = self
@@ -239,8 +223,8 @@ impl KurrentDb {
             .map_err(plain)?;
         let uuids = Uuids::asked(options.uuids);
         let mark = match (begin, Source::of(&source)) {
-            (Begin::Start | Begin::End, _) | (_, Source::Stream(_)) => self.mark()?,
-            (Begin::At(position), _) => self.mark_after(position)?,
+            (Begin::Start | Begin::End, _) | (_, Source::Stream(_)) => self.streams.mark()?,
+            (Begin::At(position), _) => self.streams.mark_after(position)?,
         };
         let show = Show {
             door: self.clone(),
@@ -301,10 +285,10 @@ impl KurrentDb {
         pass.check_on(Verb::Read, stream).map_err(refused)?;
         check_not_internal(stream)?;
         let of = settings_of(stream).unwrap_or(stream);
-        if self.state().region(|region| region.retention().deleted().is_tombstoned(of)) {
+        if self.streams.is_tombstoned(of) {
             return Err(deleted(stream));
         }
-        let state = self.state_of(stream).await?;
+        let state = self.streams.state_of(stream).await?;
         if state == State::Absent
             && ["$idx-", "$bc-", "$category-", "$streams"]
                 .iter()
@@ -315,29 +299,6 @@ impl KurrentDb {
             )));
         }
         Ok(state)
-    }
-
-    async fn overdue(&self, stream: &str) -> Result<Overdue, Status> {
-        let rule = self.state().region(|region| {
-            if region.has_aggregates(category(stream)) {
-                Rule::default()
-            } else {
-                region.retention().rule(&Scope::Stream(stream.to_owned()))
-            }
-        });
-        // By age alone, the winner of a conflict could be hidden before its loser. The leader deletes them together.
-        let until_ms = rule
-            .max_age_ms
-            .filter(|_| self.state().region(|region| !region.has_policy(category(stream))))
-            .map_or(0, |age| self.gateway().clock().unix_ms().saturating_sub(age.get()));
-        let Some(most) = rule.max_events else {
-            return Ok(Overdue { too_many: Context::new(), until_ms });
-        };
-        let state = Arc::clone(self.state());
-        let stream = stream.to_owned();
-        let cut =
-            blocking(move || too_many(&*state, &stream, most.get())).await.map_err(unreadable)?;
-        Ok(Overdue { too_many: cut.unwrap_or_default(), until_ms })
     }
 
     /// Returns the read of our own API that finds all wanted events.
@@ -361,8 +322,10 @@ impl KurrentDb {
                 // A subscription begins after the event. A backward read includes it in a stream, but not in `$all`.
                 let is_after =
                     way == Way::Following || (way == Way::Backwards && source.has_links());
-                let place =
-                    self.place(position, if is_after { Side::After } else { Side::Before }).await?;
+                let place = self
+                    .streams
+                    .place(position, if is_after { Side::After } else { Side::Before })
+                    .await?;
                 if place.log == Log::Global {
                     order = ReadOrder::Global;
                 }
@@ -410,9 +373,9 @@ impl KurrentDb {
             (false, Way::Backwards) => Err(Status::invalid_argument(
                 "a position of another region, or of another order, is only for reading forwards",
             )),
-            (false, _) => {
-                Ok(From::Cursor(Cursor { order, context: self.cut(pass, place).await? }.encode()))
-            }
+            (false, _) => Ok(From::Cursor(
+                Cursor { order, context: self.streams.cut(pass, place).await? }.encode(),
+            )),
         }
     }
 }
@@ -451,8 +414,7 @@ impl Reading {
     /// Writes a piece of the messages that are due. If it writes none, none are left.
     async fn write_due(&mut self, out: &mut Messages) -> Result<(), Status> {
         let Show { door, uuids, .. } = &self.show;
-        let state = &**door.state();
-        let has_deletions = !state.region(|region| region.retention().deleted().is_empty());
+        let has_deletions = door.streams.has_deletions();
         out.reserve((self.due.len() * 512).min(PIECE_BYTES + PIECE_BYTES / 8));
         while out.size() < PIECE_BYTES
             && let Some(due) = self.due.next()
@@ -460,16 +422,14 @@ impl Reading {
             match due {
                 Due::Stored(stored) => {
                     let event = stored.event();
-                    if has_deletions
-                        && is_cut(state, &stored.dot.origin, event.seq, event.stream, event.kind)
-                    {
+                    if has_deletions && door.streams.is_cut(&stored.dot.origin, &event) {
                         self.is_short = true;
                         continue;
                     }
                     stored.write(&event, *uuids, out);
                     door.gateway().count_read(1);
                 }
-                Due::Event(event) if is_deleted_by_now(state, &event) => self.is_short = true,
+                Due::Event(event) if door.streams.is_deleted(&event) => self.is_short = true,
                 Due::Event(event) => {
                     out.push(&response(Content::Event(self.show.event(*event).await?)));
                     door.gateway().count_read(1);
@@ -501,7 +461,7 @@ impl Reading {
 
     /// Returns the messages for one frame.
     async fn step(&mut self, response: v1::ReadResponse) -> Result<Vec<Due>, Status> {
-        if self.show.door.life() != self.life {
+        if self.show.door.streams.life() != self.life {
             return Err(Status::unavailable("the region has begun a new incarnation; read again"));
         }
         let events = match response.frame {
@@ -549,7 +509,7 @@ impl Reading {
             let is_hidden = self.way != Way::Following
                 && event.r#type == DELETED
                 && matches!(source, Source::Stream(_));
-            if passes && !is_hidden && source.has(&event) && !self.overdue.has(&event) {
+            if passes && !is_hidden && source.has(&event) && !is_overdue(&self.overdue, &event) {
                 event.payload = self.settings.take().unwrap_or(event.payload);
                 messages.push(Due::Event(Box::new(event)));
                 self.left -= 1;

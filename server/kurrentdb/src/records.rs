@@ -13,7 +13,8 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::KurrentDb;
 use super::error::{missing, number_of, refused, rich};
 use super::event::{BINARY, JSON, metadata_of, parse_id};
-use super::write::{Fault, Gathered, State, Violation, Written};
+use super::gathered::Gathered;
+use anabranch_gateway::kurrentdb::{Fault, State, Violation, Written};
 
 /// Names of the formats of a record, by number.
 const FORMATS: [&str; 5] = ["Unspecified", "Json", "Protobuf", "Avro", "Bytes"];
@@ -47,8 +48,9 @@ impl StreamsService for KurrentDb {
             checks.push(check);
         }
         self.gateway().renew(&mut call.pass).map_err(refused)?;
-        answer(self.append_events(&call, gathered.events, checks).await, |wrong| {
-            match wrong[0].actual {
+        answer(
+            self.streams.append_events(&call, gathered.events, checks).await,
+            |wrong| match wrong[0].actual {
                 State::Tombstoned(_) => tombstoned(wrong[0].stream.clone()),
                 _ => rich(
                     Code::FailedPrecondition,
@@ -56,8 +58,8 @@ impl StreamsService for KurrentDb {
                     "StreamRevisionConflict",
                     &wrong_state(&wrong[0]),
                 ),
-            }
-        })
+            },
+        )
     }
 
     async fn append_records(
@@ -76,7 +78,7 @@ impl StreamsService for KurrentDb {
                 check.state.ok_or_else(|| missing("state in a check"))?;
             checks.push(self.check_of(stream, state, checks.len())?);
         }
-        answer(self.append_events(&call, gathered.events, checks.clone()).await, |wrong| {
+        answer(self.streams.append_events(&call, gathered.events, checks.clone()).await, |wrong| {
             let violation = |one: &Violation| wire::violations::Violation {
                 check: checks
                     .iter()

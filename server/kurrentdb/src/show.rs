@@ -5,20 +5,19 @@ use std::sync::Arc;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::{EventId, ReadOrder};
 use anabranch_gateway::Pass;
-use anabranch_gateway::reads::reading::redact;
 use anabranch_proto::v1::read_request::{From, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::{kurrentdb as wire, v1};
 use futures_util::TryStreamExt;
 use tonic::{Code, Status};
 
-use super::error::{refused, unreadable};
+use super::error::refused;
 use super::event::{BINARY, LINK, Uuids, dot_in, id_in, named, recorded, system};
 use super::filter::Source;
-use super::link::{GONE, PIN, pin_of, search, target_in};
-use super::position::Mark;
-use super::position::lives::GlobalMarks;
 use super::{KurrentDb, withheld};
+use anabranch_gateway::kurrentdb::GlobalMarks;
+use anabranch_gateway::kurrentdb::Mark;
+use anabranch_gateway::kurrentdb::link::{GONE, PIN, pin_of, target_in};
 
 /// The way in which one reader gets its events.
 pub(super) struct Show {
@@ -58,7 +57,7 @@ impl Show {
         &self,
         mut event: v1::RecordedEvent,
     ) -> Result<wire::ReadEvent, Status> {
-        redact(self.door.state(), &mut event);
+        self.door.streams.redact(&mut event);
         let position = self.position_of(&event);
         let made_up = Source::of(&self.source).has_links().then(|| self.link_to(&event, position));
         let shown = |event: v1::RecordedEvent| {
@@ -136,10 +135,8 @@ impl Links<'_> {
         if found.as_ref().is_some_and(|event| pin_of(id_in(event)) == pin) {
             return Ok(found);
         }
-        let state = Arc::clone(self.door.state());
-        let name = stream.to_owned();
-        let found = self.pass.account.long_work(move |_| search(&*state, &name, near, &pin)).await;
-        let Some(revision) = found.map_err(unreadable)? else { return Ok(None) };
+        let found = self.door.streams.find_pinned(self.pass, stream, near, pin).await?;
+        let Some(revision) = found else { return Ok(None) };
         self.event_at(stream, revision).await
     }
 
@@ -150,11 +147,8 @@ impl Links<'_> {
         revision: u64,
     ) -> Result<Option<v1::RecordedEvent>, Status> {
         let Some(link) = dot_in(link) else { return Ok(None) };
-        let door = self.door.clone();
-        let name = stream.to_owned();
-        let resolve = move |_: &_| door.outlines.resolve(&**door.state(), &link, &name, revision);
-        let found = self.pass.account.long_work(resolve).await;
-        let Some(revision) = found.map_err(unreadable)? else { return Ok(None) };
+        let found = self.door.streams.find_unpinned(self.pass, link, stream, revision).await?;
+        let Some(revision) = found else { return Ok(None) };
         self.event_at(stream, revision).await
     }
 

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::KurrentDb;
 use super::error::{deleted, missing, refused, too_large, wrong_version};
 use super::event::{expectation_of, new_event};
-use super::write::{Fault, Violation, Written};
+use anabranch_gateway::kurrentdb::{Fault, Violation, Written};
 
 #[tonic::async_trait]
 impl Streams for KurrentDb {
@@ -47,8 +47,8 @@ impl Streams for KurrentDb {
             }
         }
         self.gateway().renew(&mut call.pass).map_err(refused)?;
-        let mut response =
-            Response::new(match self.append_events(&call, gathered.events, vec![check]).await {
+        let mut response = Response::new(
+            match self.streams.append_events(&call, gathered.events, vec![check]).await {
                 Ok(written) => {
                     wire::AppendResponse { appended: Some(appended(&written)), wrong: None }
                 }
@@ -56,7 +56,8 @@ impl Streams for KurrentDb {
                     wire::AppendResponse { appended: None, wrong: Some(wrong_of(&wrong[0])) }
                 }
                 Err(fault) => return Err(status_of(fault)),
-            });
+            },
+        );
         if response.get_ref().wrong.is_some() {
             response.extensions_mut().insert(Outcome::Refused);
         }
@@ -76,7 +77,11 @@ impl Streams for KurrentDb {
         mut request: Request<wire::DeleteRequest>,
     ) -> Result<Response<wire::DeleteResponse>, Status> {
         let call = self.enter(&mut request).await?;
-        deletion(self.delete_stream(&call, expectation_of(request.into_inner().expectation)?).await)
+        deletion(
+            self.streams
+                .delete_stream(&call, expectation_of(request.into_inner().expectation)?)
+                .await,
+        )
     }
 
     async fn tombstone(
@@ -85,7 +90,9 @@ impl Streams for KurrentDb {
     ) -> Result<Response<wire::DeleteResponse>, Status> {
         let call = self.enter(&mut request).await?;
         deletion(
-            self.tombstone_stream(&call, expectation_of(request.into_inner().expectation)?).await,
+            self.streams
+                .tombstone_stream(&call, expectation_of(request.into_inner().expectation)?)
+                .await,
         )
     }
 }

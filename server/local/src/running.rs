@@ -61,12 +61,8 @@ impl Running {
     ) -> anyhow::Result<usize> {
         let gateway = self.node.as_ref().and_then(Node::gateway).context("the node has stopped")?;
         let firing = async move {
-            let mut fired = 0;
-            for shard in gateway.shards().iter() {
-                let early = gateway.fire_early(shard, within, stream.as_deref()).await;
-                fired += early.map_err(|why| anyhow::anyhow!("timers cannot fire now: {why}"))?;
-            }
-            Ok(fired)
+            let early = gateway.fire_early(within, stream.as_deref()).await;
+            early.map_err(|why| anyhow::anyhow!("timers cannot fire now: {why}"))
         };
         self.runtime().spawn(firing).await?
     }

@@ -11,7 +11,7 @@ use anabranch_client::{
 use anabranch_core::kafka::{GROUP_PREFIX, TRANSACTION_PREFIX, WHOLE_EVERY};
 use anabranch_core::{Seq, SessionToken};
 use anabranch_proto::convert::{Role, required};
-use anabranch_server::kafka::recovery::LostCommits;
+use anabranch_server::gateway::topics::recovery::LostCommits;
 use anyhow::{Context as _, Result, ensure};
 use tokio::time::{Instant, sleep};
 

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_client::{AppendError, Client, Dot, Event, GroupRefusal, Refusal};
 use anabranch_core::timer;
-use anabranch_server::kafka::recovery::LostCommits;
+use anabranch_server::gateway::topics::recovery::LostCommits;
 use anyhow::{Context as _, Result};
 
 use self::copies::Lost;

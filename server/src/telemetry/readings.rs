@@ -45,6 +45,8 @@ pub struct ReadingParts {
     pub gossip: Gossip,
     /// Its interface for clients.
     pub gateway: Gateway,
+    /// Its shards, in the order of their numbers.
+    pub shards: Vec<Shard>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// Folder with all its data.
@@ -136,7 +138,7 @@ impl Collector for Readings {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
         let admission = self.0.gateway.admission();
         let gateway = &self.0.gateway;
-        let shards = gateway.shards();
+        let shards = &self.0.shards;
         let mut page = Page::default();
         page.build(env!("CARGO_PKG_VERSION"));
         page.healthy(self.why_not_ready().is_none());
@@ -151,7 +153,7 @@ impl Collector for Readings {
         page.access_refused(gateway.access_refused());
         page.access_time_left(gateway.time_left_for_users());
         page.quotas(&gateway.quotas());
-        if let Some(backup) = shards.iter().next().map(|first| first.state().backup().clone()) {
+        if let Some(backup) = shards.first().map(|first| first.state().backup().clone()) {
             let since_ms = backup.until_ms.or(backup.started_ms);
             let age_ms = since_ms.map_or(0, |since| self.0.clock.unix_ms().saturating_sub(since));
             page.backup(Duration::from_millis(age_ms), backup.every);
@@ -163,8 +165,8 @@ impl Collector for Readings {
             self.0.gossip.bytes_sent().into_iter().map(|(to, bytes)| (to.to_string(), bytes)),
         );
         page.disk_free(RealStorage.free_bytes(&self.0.data_dir));
-        for shard in shards.iter() {
-            page.shard = (shards.count() > 1).then(|| shard.id());
+        for shard in shards {
+            page.shard = (shards.len() > 1).then(|| shard.id());
             self.shard(&mut page, shard);
         }
         page.encode(encoder)
@@ -239,7 +241,7 @@ impl Readings {
             .filter_map(|(name, group)| Some((name, Lag::of(state, group, LAG_STEPS).ok()?)))
             .collect();
         let lags = || lags.iter().map(|(name, lag)| ((*name).clone(), lag));
-        let kafka = self.0.gateway.kafka_groups().filter(|_| leads);
+        let kafka = self.0.gateway.topics().filter(|_| leads);
         let kafka = kafka.map(|kafka| kafka.at_home(GROUPS_SHOWN)).unwrap_or_default();
         let kafka = || kafka.iter().map(|one| (format!("{SHOWN_PREFIX}{}", one.group), one));
         let events = lags().map(|(name, lag)| (name, lag.events));

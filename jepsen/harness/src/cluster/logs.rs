@@ -1,5 +1,6 @@
 //! Looks into the data folders of nodes, for what no client can see.
 
+use anabranch_core::purge::Garbage;
 use std::time::Duration;
 
 use anabranch_history::checks::deletion::Stored;
@@ -45,5 +46,5 @@ async fn log_of(node: &Node, events: u64, within: Duration) -> anyhow::Result<Ve
     let mut applied = state.applied();
     let caught_up = timeout(within, applied.wait_for(|applied| applied.position >= events));
     caught_up.await.with_context(|| format!("apply {events} events"))??;
-    stored::read(state.store(), &state.region(anabranch_core::purge::Garbage::of), events)
+    stored::read(state.store(), &state.region(Garbage::of), events)
 }

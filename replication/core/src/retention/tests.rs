@@ -122,7 +122,7 @@ fn a_stub_with_an_id_is_purged_only_if_it_tells_that_its_event_was_not_postdated
         let dated = Event { id: Some(EventId([9; 16])), metadata, ..event("cart-1", "secret") };
         let request = Submission::from(dated).request;
         let mut new = local(0, Author::new(origin("eu")).write(at(1), cut(&[]), &[request]), &[0]);
-        assert!(new.compact(garbage.deleted(), &|| ()) > 0);
+        assert!(new.compact(&garbage, &|| ()) > 0);
         assert_eq!(is_garbage(&new), is_purged);
     }
 }
@@ -149,8 +149,9 @@ fn a_compacted_command_gives_the_same_state_and_its_bytes_are_recorded() {
     let mut command = local(0, bundle, &[0, 0, 1, 0, 1]);
     let mut whole = born("eu");
     accept(&mut whole, &command);
-    assert!(command.compact(whole.retention().deleted(), &|| ()) > 0);
-    assert_eq!(command.compact(whole.retention().deleted(), &|| ()), 0);
+    let garbage = crate::purge::Garbage::of(&whole);
+    assert!(command.compact(&garbage, &|| ()) > 0);
+    assert_eq!(command.compact(&garbage, &|| ()), 0);
     let bytes = recorded("command-compacted-dated", &command.encode());
     assert!(!String::from_utf8_lossy(&bytes).contains("secret"));
     let mut compacted = born("eu");

@@ -26,7 +26,7 @@ impl Groups {
     ///
     /// # Errors
     /// `UNAVAILABLE` if such records have not arrived in time.
-    pub async fn await_group(&self, shard: &Shard, name: &str) -> Result<(), Status> {
+    pub(crate) async fn await_group(&self, shard: &Shard, name: &str) -> Result<(), Status> {
         let exists = |region: &Region| region.groups().named(name).is_ok();
         // Each fetch comes here.
         if shard.state().region(exists) {

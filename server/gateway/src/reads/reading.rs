@@ -8,6 +8,7 @@
 
 pub use anabranch_base::keys::Plain;
 
+use anabranch_core::Region;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,16 +1,11 @@
 //! Progress of a filtered subscription over events that the index has skipped. Its checkpoints count them too.
 
-use std::sync::Arc;
-
-use anabranch_base::env::blocking;
 use anabranch_core::{Cursor, ReadOrder};
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_request::From;
-use anabranch_views::read::position_covered;
 use bytes::Bytes;
 use tonic::Status;
 
-use crate::error::unreadable;
 use crate::show::Show;
 
 /// The place of a subscription in its order.
@@ -49,9 +44,7 @@ impl Passed {
         let order = cursor.order;
         let mut end = cursor.context.events();
         if self.has_gaps {
-            let state = Arc::clone(show.door.state());
-            let whole =
-                blocking(move || position_covered(state, &cursor)).await.map_err(unreadable)?;
+            let whole = show.door.streams.covered_by(cursor).await?;
             self.has_gaps = whole < end;
             end = whole;
         }

@@ -83,10 +83,11 @@ mod tests {
     use anabranch_core::bundle::BundleHeader;
     use anabranch_core::happened::TIME_KEY;
     use anabranch_core::retention::TOMBSTONED;
-    use anabranch_core::{Bundle, Event, ReadOrder, Request, Seq, Stamp};
+    use anabranch_core::{
+        Bundle, Event, Incarnation, Origin, ReadOrder, RegionName, Request, Seq, ShardId, Stamp,
+    };
     use anabranch_proto::kurrentdb::read_response::Content;
     use anabranch_proto::{kurrentdb as wire, v1};
-    use anabranch_views::read::testing::origin;
 
     use super::*;
     use crate::event::{JSON, metadata_of, recorded};
@@ -108,7 +109,11 @@ mod tests {
             Event { metadata: with(FORGOTTEN), ..bare("a-1", "A", 0) },
         ];
         let header = BundleHeader {
-            origin: origin("eu"),
+            origin: Origin {
+                region: RegionName::new("eu").unwrap(),
+                incarnation: Incarnation(7),
+                shard: ShardId(0),
+            },
             first: Seq(1),
             events: events.len() as u32,
             stamp: Stamp::from_unix_ms(1_767_225_600_000),

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use super::share::{Item, LOST, Share};
+use super::share::{Item, Share};
 use super::unsent::Unsent;
 use super::{Subscription, dropped, too_many_subscribers};
 use crate::error::{plain, refused};
@@ -277,10 +277,7 @@ struct Member {
 impl Member {
     async fn run(self) {
         let Subscription { name, terms, version } = &self.hub.subscription;
-        let until = Instant::now() + Duration::from_secs(u32::MAX.into());
-        let changed = self
-            .door
-            .await_state(until, |region| Subscription::version_in(region, name) != Some(*version));
+        let changed = self.door.streams.await_change(name, *version);
         let ended = tokio::select! {
             biased;
             over = self.door.gateway().clone().over() => Err(Status::unavailable(over.to_string())),
@@ -366,7 +363,7 @@ impl Member {
             let deliveries = patiently(fetch).await?;
             if let Some(Withheld { stream, holders }) = self.offer(deliveries).await? {
                 self.drain(number).await?;
-                let holders = self.door.state().region(|region| region.holders_to_ask(&holders));
+                let holders = self.door.streams.holders_to_ask(&holders);
                 return Err(refused(Withheld { stream, holders }));
             }
         }
@@ -416,12 +413,8 @@ impl Member {
 
     /// Returns true if the last failed attempt of an event ended with its connection.
     fn was_lost(&self, event: &v1::RecordedEvent) -> bool {
-        let Some(dot) = dot_in(event) else { return false };
-        self.door.state().region(|region| {
-            region.groups().named(&self.hub.subscription.name).is_ok_and(|group| {
-                group.failing().any(|(one, failed)| *one == dot && failed.reason == LOST)
-            })
-        })
+        dot_in(event)
+            .is_some_and(|dot| self.door.streams.was_lost(&self.hub.subscription.name, &dot))
     }
 
     /// Returns the refusal for an event that connections would get as a placeholder, itself or through its link.
@@ -429,7 +422,7 @@ impl Member {
         let terms = &self.hub.subscription.terms;
         if event.r#type == LINK
             && terms.settings.resolves_links
-            && !self.door.state().region(|region| region.residency().is_empty())
+            && self.door.streams.has_residency()
         {
             let target = self.door.target_of(&self.pass, event).await?;
             return Ok(target.as_ref().and_then(withheld::refusal));

@@ -7,34 +7,31 @@ mod unsent;
 
 pub(super) use hub::Hubs;
 
+use anabranch_gateway::kurrentdb::{Version, updates_of};
 use std::sync::Arc;
 
-use anabranch_base::env::{Remote, blocking};
+use anabranch_base::env::Remote;
 use anabranch_core::atlas::access::{Rule, of_group};
-use anabranch_core::groups::{Change, FILTER_BYTES, Group, Record, Why};
-use anabranch_core::region::Region;
-use anabranch_core::sequencer::Submission;
-use anabranch_core::{Context, Event, Refusal};
+use anabranch_core::groups::{Change, FILTER_BYTES, Group, Record};
+use anabranch_core::{Context, Event};
 use anabranch_gateway::appends::validate::{at_most, check_name};
-use anabranch_gateway::{AppendError, Call, Pass};
+use anabranch_gateway::{Call, Pass};
 use anabranch_proto::kurrentdb as wire;
 use anabranch_proto::kurrentdb::Empty;
 use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubscriptions;
-use anabranch_views::read::{Snapshot, first_revision_from, first_uncovered, newest, revisions};
-use anabranch_views::retention::before_revision;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::error::{exception, missing, plain, refused, unreadable};
+use super::error::{exception, missing, plain, refused};
 use super::event::{Uuids, name_of};
 use super::filter::{Source, compile};
-use super::position::Side;
 use super::read::Begin;
 use super::show::Show;
 use super::{KurrentDb, Port};
+use anabranch_gateway::kurrentdb::Side;
 use hub::Joining;
-use terms::{Terms, group_name, position_text, updates_of};
+use terms::{Terms, group_name, position_text};
 
 type Done = Result<Response<Empty>, Status>;
 
@@ -43,15 +40,7 @@ struct Subscription {
     /// Name of its consumer group.
     name: String,
     terms: Terms,
-    /// Start of the group, and the number of its updates.
-    version: (u64, u64),
-}
-
-impl Subscription {
-    fn version_in(region: &Region, name: &str) -> Option<(u64, u64)> {
-        let group = region.groups().named(name).ok()?;
-        Some((group.start(), revisions(region, &updates_of(group))))
-    }
+    version: Version,
 }
 
 #[tonic::async_trait]
@@ -66,17 +55,11 @@ impl PersistentSubscriptions for KurrentDb {
         let after = self.left_out(&call.pass, &mut terms, begin).await?;
         let exists =
             || about(Code::AlreadyExists, "exists", &terms.source, &terms.group, "exists already");
-        let number = self.state().region(|region| {
-            region.groups().named(&name).is_err().then(|| region.groups().next_number(&name))
-        });
+        let (number, false) = self.streams.next_number(&name) else { return Err(exists()) };
         let home = self.gateway().identity().region().clone();
-        let record = Record::Started {
-            number: number.ok_or_else(exists)?,
-            settings: terms.of_group(),
-            home,
-            after,
-        };
-        self.record(call, record.event(&name))
+        let record = Record::Started { number, settings: terms.of_group(), home, after };
+        self.streams
+            .record(call, record.event(&name))
             .await?
             .then_some(Response::new(Empty {}))
             .ok_or_else(exists)
@@ -106,7 +89,7 @@ impl PersistentSubscriptions for KurrentDb {
         let call = self.enter_at_leader(&mut request).await?;
         let options = request.into_inner().options.unwrap_or_default();
         let (name, _) = self.group(&call.pass, &source_of(options.stream)?, &options.group).await?;
-        let number = self.state().region(|region| region.groups().next_number(&name));
+        let (number, _) = self.streams.next_number(&name);
         self.change(call, Record::Deleted { number }.event(&name)).await
     }
 
@@ -149,15 +132,9 @@ impl PersistentSubscriptions for KurrentDb {
             .and_then(|options| options.only)
             .map(|only| source_of(only.stream))
             .transpose()?;
-        let names: Vec<_> = self
-            .state()
-            .region(|region| region.groups().iter().map(|(name, _)| name.clone()).collect());
         let mut infos = Vec::new();
-        for name in names {
-            let Ok(group) = self.state().region(|region| region.groups().named(&name).cloned())
-            else {
-                continue;
-            };
+        for name in self.streams.group_names() {
+            let Some(group) = self.streams.group(&name) else { continue };
             let is_wanted = Terms::of(&group)
                 .is_some_and(|terms| only.as_ref().is_none_or(|only| *only == terms.source));
             if is_wanted
@@ -214,7 +191,7 @@ impl PersistentSubscriptions for KurrentDb {
             source,
             resolves_links: settings.resolves_links,
             uuids,
-            mark: self.mark()?,
+            mark: self.streams.mark()?,
             global: Default::default(),
         });
         let sent = self.hubs.join(
@@ -298,20 +275,17 @@ impl KurrentDb {
     ) -> Result<Context, Status> {
         match (begin, Source::of(&terms.source)) {
             (Begin::Start, _) => Ok(Context::new()),
-            (Begin::End, _) => Ok(self.state().frontier()),
+            (Begin::End, _) => Ok(self.streams.frontier()),
             (Begin::At(revision), Source::Stream(stream)) => {
-                let end = self.state().region(|region| revisions(region, stream));
-                let state = Arc::clone(self.state());
-                let stream = stream.to_owned();
-                terms.first_revision = if revision > end { revision } else { 0 };
-                blocking(move || before_revision(&*state, &stream, revision.min(end)))
-                    .await
-                    .map_err(unreadable)
+                let (before, is_ahead) = self.streams.before(stream, revision).await?;
+                terms.first_revision = if is_ahead { revision } else { 0 };
+                Ok(before)
             }
             (Begin::At(position), _) => Ok(self
-                .cut(pass, self.place(position, Side::Before).await?)
+                .streams
+                .cut(pass, self.streams.place(position, Side::Before).await?)
                 .await?
-                .meet(&self.state().frontier())),
+                .meet(&self.streams.frontier())),
         }
     }
 
@@ -323,9 +297,10 @@ impl KurrentDb {
         group: &str,
     ) -> Result<(String, Group), Status> {
         let name = group_name(source, group);
-        self.gateway.groups().await_group(self.gateway().shards().first(), &name).await?;
-        let found = self.state().region(|region| region.groups().named(&name).ok().cloned());
-        let found = found
+        let found = self
+            .streams
+            .await_group(&name)
+            .await?
             .filter(|found| {
                 Terms::of(found).is_some_and(|terms| terms.source == source && terms.group == group)
             })
@@ -337,65 +312,34 @@ impl KurrentDb {
     /// Returns a subscription with its newest settings. Of two updates at the same time, the later one counts everywhere.
     async fn subscription(&self, name: String, group: &Group) -> Result<Subscription, Status> {
         let mut terms = Terms::of(group).expect("only such groups are looked up");
-        let stream = updates_of(group);
-        let updates = self.state().region(|region| revisions(region, &stream));
-        if updates > 0 {
-            let store = self.state().store().clone();
-            let payload =
-                blocking(move || newest(&store, &stream, updates)).await.map_err(unreadable)?;
-            terms.settings = payload
-                .and_then(|payload| serde_json::from_slice(&payload).ok())
-                .unwrap_or(terms.settings);
-        }
-        Ok(Subscription { name, terms, version: (group.start(), updates) })
+        let (version, update) = self.streams.newest_update(group).await?;
+        terms.settings = update
+            .and_then(|payload| serde_json::from_slice(&payload).ok())
+            .unwrap_or(terms.settings);
+        Ok(Subscription { name, terms, version })
     }
 
     async fn info(&self, name: String, group: Group) -> Result<wire::Info, Status> {
         let Subscription { name, terms, .. } = self.subscription(name, &group).await?;
+        let source = terms.source.clone();
         let mut info = wire::Info { parked: group.parked().count() as i64, ..terms.info() };
         self.hubs.describe(&name, &mut info);
-        let state = Arc::clone(self.state());
-        let mark = self.mark()?;
-        let passed = group.skip(&Context::new());
-        let described = blocking(move || {
-            let snapshot = Snapshot::of(&*state);
-            let next = first_uncovered(state.store(), &snapshot, &passed)?;
-            let counts = match Source::of(&info.source) {
-                Source::Stream(stream) => {
-                    let end = state.region(|region| revisions(region, stream));
-                    [first_revision_from(state.store(), stream, end, next)?, end]
-                }
-                _ => [next, snapshot.position],
-            };
-            let text = |last: u64| match Source::of(&info.source) {
-                Source::All => position_text(mark.position(last).cast_signed()),
-                Source::Category(_) | Source::Type(_) => mark.position(last).to_string(),
-                Source::Stream(_) => last.to_string(),
-            };
-            [info.checkpoint, info.last_known] =
-                counts.map(|count| count.checked_sub(1).map(text).unwrap_or_default());
-            Ok(info)
-        });
-        described.await.map_err(unreadable)
-    }
-
-    /// Appends a record about a subscription, and waits until this node holds it. Returns false if the group has changed
-    /// since the record was made.
-    async fn record(&self, call: Call, event: Event) -> Result<bool, Status> {
-        let deadline = self.deadline(&call);
-        match self.gateway().append(call, Submission::from(event).into()).await {
-            Ok(appended) => {
-                self.await_written(&appended.token.context, deadline).await.map(|()| true)
-            }
-            Err(failed) if matches!(&*failed.error, AppendError::Refused(Refusal::Group(refused)) if refused.why == Why::Outdated) => {
-                Ok(false)
-            }
-            Err(failed) => Err(plain(failed.into())),
-        }
+        let (mark, source) = (self.streams.mark()?, Source::of(&source));
+        let stream =
+            if let Source::Stream(stream) = source { Some(stream.to_owned()) } else { None };
+        let counts = self.streams.progress(&group, stream).await?;
+        let text = |last: u64| match source {
+            Source::All => position_text(mark.position(last).cast_signed()),
+            Source::Category(_) | Source::Type(_) => mark.position(last).to_string(),
+            Source::Stream(_) => last.to_string(),
+        };
+        [info.checkpoint, info.last_known] =
+            counts.map(|count| count.checked_sub(1).map(text).unwrap_or_default());
+        Ok(info)
     }
 
     async fn change(&self, call: Call, event: Event) -> Done {
-        let is_written = self.record(call, event).await?;
+        let is_written = self.streams.record(call, event).await?;
         is_written
             .then_some(Response::new(Empty {}))
             .ok_or_else(|| Status::unavailable("the subscription has just changed; call again"))

@@ -84,11 +84,6 @@ pub(super) fn group_name(source: &str, group: &str) -> String {
     format!("kurrentdb.{readable}.{:.24}", hash.to_hex())
 }
 
-/// Returns the stream with the updates of a subscription. One that is created anew has another stream.
-pub(super) fn updates_of(group: &Group) -> String {
-    format!("$subscription-{:016x}", group.start())
-}
-
 impl Terms {
     /// Reads a request to create or to update. Returns the place to begin at, too.
     pub(super) fn asked(options: Options) -> Result<(Self, Begin), Status> {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use anabranch_base::admission::{Account, Deposit, Held};
 use anabranch_core::EventId;
-use anabranch_gateway::reads::reading::is_deleted_by_now;
 use anabranch_proto::{Message, v1};
 use parking_lot::Mutex;
 use tonic::Status;
@@ -38,9 +37,7 @@ impl Unsent {
     pub(super) async fn take(&self, door: &KurrentDb) -> Result<Option<v1::RecordedEvent>, Status> {
         let kept = self.kept.lock().take();
         match kept.and_then(|kept| kept.withdraw().ok()) {
-            Some((event, _)) => {
-                Ok(Some(event).filter(|event| !is_deleted_by_now(door.state(), event)))
-            }
+            Some((event, _)) => Ok(Some(event).filter(|event| !door.streams.is_deleted(event))),
             None => door.event_at(&door.gateway().own_pass(), &self.stream, self.revision).await,
         }
     }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use anabranch_client::{Client, EventId};
 use anabranch_core::retention::{SETTINGS_TYPE, settings_of};
-use anabranch_server::kurrentdb::link::{GONE, PIN, pin_of, target_in};
-use anabranch_server::kurrentdb::settings::StreamSettings;
+use anabranch_server::gateway::kurrentdb::link::{GONE, PIN, pin_of, target_in};
+use anabranch_server::gateway::kurrentdb::settings::StreamSettings;
 use anyhow::Result;
 
 use super::Remarks;

@@ -14,7 +14,7 @@ use anabranch_core::kafka::is_ledger;
 use anabranch_core::system::SystemStream;
 use anabranch_proto::convert::Role;
 use anabranch_server::gateway::appends::validate::HOLDERS_KEY;
-use anabranch_server::kafka::recovery::LostCommits;
+use anabranch_server::gateway::topics::recovery::LostCommits;
 use anyhow::{Result, bail};
 
 use super::replay::Checked;

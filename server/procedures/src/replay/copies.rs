@@ -9,7 +9,7 @@ use anabranch_core::kafka::RECORD;
 use anabranch_core::residency::Holders;
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
 use anabranch_core::{Limits, aggregate};
-use anabranch_server::kafka::recovery::{Fate, LostCommits, keep_time};
+use anabranch_server::gateway::topics::recovery::{Fate, LostCommits, keep_time};
 
 use super::decide::Part;
 use super::forks::Tail;

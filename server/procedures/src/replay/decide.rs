@@ -2,7 +2,7 @@
 
 use anabranch_client::{Dot, Expect, Stamp};
 use anabranch_core::{Event, prepared, retention, subject, timer};
-use anabranch_server::kafka::recovery::Fate;
+use anabranch_server::gateway::topics::recovery::Fate;
 use anyhow::Result;
 
 use super::Replay;

@@ -8,7 +8,7 @@ use anabranch_core::happened::RECOVERED_KEY;
 use anabranch_core::kafka::kind::adds_partition;
 use anabranch_core::retention::is_marker;
 use anabranch_core::rights;
-use anabranch_server::kafka::recovery::{Key, key_of};
+use anabranch_server::gateway::topics::recovery::{Key, key_of};
 use anyhow::Result;
 
 use super::copies::Lost;

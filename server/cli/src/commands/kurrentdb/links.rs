@@ -7,8 +7,8 @@ use anabranch_proto::kurrentdb::read_request::Options;
 use anabranch_proto::kurrentdb::read_response::Content;
 use anabranch_proto::kurrentdb::streams_client::StreamsClient;
 use anabranch_proto::kurrentdb::{ReadEvent, ReadRequest, StreamStart};
+use anabranch_server::gateway::kurrentdb::link::{GONE, PIN, pin_of, target_in};
 use anabranch_server::kurrentdb::event::{imported, named};
-use anabranch_server::kurrentdb::link::{GONE, PIN, pin_of, target_in};
 use anyhow::Result;
 
 use crate::commands::connect::{Connect, explain};

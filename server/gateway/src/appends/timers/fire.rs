@@ -115,12 +115,24 @@ impl Gateway {
         }
     }
 
-    /// Fires the timers of a shard that are due `within` this time now, for tests of applications. With a `stream`, it fires
-    /// only the timers of that one. Returns their number, which is 0 unless this node leads.
+    /// Fires the timers that are due `within` this time now, for tests of applications. With a `stream`, it fires
+    /// only the timers of that one. Returns their number. Only the shards that this node leads take part.
     ///
     /// # Errors
     /// The reason why some have not fired. Others may have.
     pub async fn fire_early(
+        &self,
+        within: Duration,
+        stream: Option<&str>,
+    ) -> Result<usize, String> {
+        let mut fired = 0;
+        for shard in self.shards().iter() {
+            fired += self.fire_early_in(shard, within, stream).await?;
+        }
+        Ok(fired)
+    }
+
+    async fn fire_early_in(
         &self,
         shard: &Shard,
         within: Duration,

@@ -263,7 +263,7 @@ fn a_panic_inside_sled_takes_the_store_out_of_use_and_harms_nothing_else() {
     let folder = tempfile::tempdir().unwrap();
     let states = open(folder.path());
     states.write(&[put(b"a", b"")]).unwrap();
-    states.shared.database.panic_inside();
+    states.shared.read().database.panic_inside();
     assert_eq!(states.get(b"a"), Err(StateError::OutOfUse));
     assert_eq!(states.scan(&[], None, 1), Err(StateError::OutOfUse));
     assert_eq!(states.write(&[put(b"a", b"")]), Err(StateError::OutOfUse));
