@@ -45,7 +45,7 @@ use crate::env::{
     CHECKPOINTS, Clock, Ed25519, Listener, Net, OsSeeds, RealStorage, Routed, Seeds, Storage,
     SystemClock, TokioNet, blocking,
 };
-use crate::gateway::topics::{self, Coordinator};
+use crate::gateway::topics;
 use crate::gateway::{self, Gateway, WeakGateway, regions};
 use crate::grpc;
 use crate::identity::{DataFolder, FolderError};
@@ -224,8 +224,6 @@ impl Node {
             traces: traces.clone(),
         });
         let finishing = after_restore.map(|work| work.begin(gateway.clone(), &config.region, disk));
-        let coordinator = Arc::new(Coordinator::default());
-        gateway.coordinate_by(Arc::clone(&coordinator) as _);
         let served = |(id, shard): (&ShardId, &Shard)| {
             (
                 *id,
@@ -313,12 +311,9 @@ impl Node {
         let node = Self { inner: Arc::new(inner) };
         node.watch_over();
         node.watch_addresses();
-        tokio::spawn(
-            node.inner
-                .ended
-                .clone()
-                .run_until_cancelled_owned(coordinator.keep_committing(gateway.clone())),
-        );
+        tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(
+            Arc::clone(gateway.coordinator()).keep_committing(gateway.clone()),
+        ));
         for shard in node.inner.shards.values() {
             let firing = gateway.clone().fire_timers(shard.clone());
             tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(firing));

@@ -45,7 +45,7 @@ pub use aggregates::Aggregates;
 pub use appends::Appends;
 pub use appends::admit::{Append, Appended, SpareAppend, in_some_shards, with_margin};
 pub use appends::attempt::Attempt;
-pub use appends::carry::{AnswerCall, Coordinate};
+pub use appends::carry::AnswerCall;
 pub use appends::failure::{AppendError, Doubt, Failed};
 pub use appends::two_phases::{Decided, Decision, Prepare};
 pub use call::Call;
@@ -126,7 +126,7 @@ struct Inner {
     admission: Admission,
     carried: Tally,
     dispatches: BTreeMap<ShardId, parking_lot::Mutex<groups::dispatch::Dispatches>>,
-    coordinator: OnceLock<Arc<dyn Coordinate>>,
+    coordinator: Arc<topics::Coordinator>,
     topics: OnceLock<Weak<topics::Topics>>,
     schemas: Schemas,
     compared: sessions::Compared,
@@ -163,7 +163,7 @@ impl Gateway {
             door: Default::default(),
             carried: Tally::default(),
             dispatches: shards.keys().map(|shard| (*shard, Default::default())).collect(),
-            coordinator: OnceLock::new(),
+            coordinator: Arc::default(),
             topics: OnceLock::new(),
             schemas: Schemas::default(),
             compared: Default::default(),
@@ -252,13 +252,9 @@ impl Gateway {
         &self.inner.carried
     }
 
-    /// Sets the coordinator of this node, unless it has one.
-    pub fn coordinate_by(&self, coordinator: Arc<dyn Coordinate>) {
-        self.inner.coordinator.get_or_init(|| coordinator);
-    }
-    /// Returns the coordinator of this node, once it is set.
-    pub fn coordinator(&self) -> Option<&dyn Coordinate> {
-        self.inner.coordinator.get().map(|coordinator| &**coordinator)
+    /// Returns the coordinator of Kafka's groups and transactions.
+    pub fn coordinator(&self) -> &Arc<topics::Coordinator> {
+        &self.inner.coordinator
     }
 
     /// Returns the connections of clients to a listener: counted, limited, and secured if the settings say so.
@@ -267,12 +263,22 @@ impl Gateway {
         listener: Box<dyn Listener>,
         whose: &'static str,
     ) -> BoxStream<'static, io::Result<Connection>> {
+        self.secured_connections(listener, whose, Tls::of_callers)
+    }
+
+    /// Does the same with the listener's own way to use TLS.
+    pub fn secured_connections(
+        &self,
+        listener: Box<dyn Listener>,
+        whose: &'static str,
+        secure: fn(&Tls) -> Secured,
+    ) -> BoxStream<'static, io::Result<Connection>> {
         let gateway = self.clone();
         let admit = move |from: SocketAddr| {
             let account = gateway.admission().account(Caller::Address(from.ip()));
             account.connection().map(|held| Box::new((held, gateway.connected(from))) as Kept)
         };
-        let secured = self.tls().map_or(Secured::No, Tls::of_callers);
+        let secured = self.tls().map_or(Secured::No, secure);
         secured.apply(connections(listener, whose, self.settings().connections_max, admit))
     }
 

@@ -29,7 +29,7 @@ use tonic::{Code, Status};
 use super::Gateway;
 use super::forward::{passed_on, set_hops, set_on_behalf};
 
-/// Call by which nodes reach the [coordinator](super::Coordinate) of a region.
+/// Call by which nodes reach the [coordinator](crate::topics::Coordinator) of a region.
 pub const COORDINATE: &str = "/anabranch.internal.Coordinator/Ask";
 /// Key of the request metadata that stands for [`Call::via`].
 pub const VIA: &str = "anabranch-via";
@@ -152,18 +152,16 @@ impl Gateway {
         mut question: Bytes,
         mut way: Way,
     ) -> Result<Bytes, Status> {
-        let coordinator =
-            self.coordinator().ok_or_else(|| Status::unavailable("this node is starting"))?;
         // Each node on the way does this, because only the leader is sure to know the newest rule.
         if region != self.identity().region() {
-            coordinator.confine(self, region, &mut question, &mut way);
+            crate::topics::confine(self, region, &mut question, &mut way);
         }
         let call = Call { method: COORDINATE.to_owned(), message: question, ..Call::default() };
         let left = match self.ask_region(self.shard_of_access(), region, &call, way).await? {
             Routed::Answered(answer) => return Ok(answer),
             Routed::Here(left) => left,
         };
-        let answer = timeout(left, coordinator.answer(self, call.message)).await;
+        let answer = timeout(left, self.coordinator().answer(self, call.message)).await;
         answer.map_err(|_| Status::deadline_exceeded(format!("no answer in {left:?}")))
     }
 

@@ -47,6 +47,7 @@ mod transactions;
 
 pub use by_topic::ByTopic;
 pub use coordinator::Coordinator;
+pub(crate) use coordinator::confine;
 pub use epochs::{FIRST as FIRST_EPOCH, NO_EPOCH};
 pub use fault::{Fault, of_code};
 pub use fetch::{Fetch, Records};

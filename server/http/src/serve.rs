@@ -1,12 +1,10 @@
 //! Serves HTTP/1.1 and HTTP/2 on a listener.
 
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::admission::Caller;
-use anabranch_base::env::{Connection, Kept, Listener, Secured, connections};
+use anabranch_base::env::{Connection, Listener, Secured};
 use anabranch_gateway::Gateway;
 use axum::{Extension, Router};
 use futures_util::StreamExt;
@@ -33,15 +31,9 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let router = router(Arc::new(Node { gateway: gateway.clone(), origins }));
-    let secured = gateway
-        .tls()
-        .map_or(Secured::No, |tls| Secured::ForHttp(tls.certificates.clone(), tls.callers));
-    let open_max = gateway.settings().connections_max;
-    let admit = move |from: SocketAddr| {
-        let account = gateway.admission().account(Caller::Address(from.ip()));
-        account.connection().map(|held| Box::new((held, gateway.connected(from))) as Kept)
-    };
-    let mut accepted = secured.apply(connections(listener, "http", open_max, admit));
+    let mut accepted = gateway.secured_connections(listener, "http", |tls| {
+        Secured::ForHttp(tls.certificates.clone(), tls.callers)
+    });
     let mut tasks = JoinSet::new();
     while let Some(Some(connection)) = stop.run_until_cancelled(accepted.next()).await {
         while tasks.try_join_next().is_some() {}

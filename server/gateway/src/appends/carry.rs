@@ -31,7 +31,6 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::residency::check_receiver;
-use crate::route::Way;
 use crate::{Append, AppendError, Appended, Call, Failed, Gateway, WeakGateway, wire};
 
 #[cfg(doc)]
@@ -42,15 +41,6 @@ pub(crate) use fence::Fence;
 /// itself knows no calls.
 pub type AnswerCall =
     fn(Gateway, RegionName, internal::Call, Duration) -> BoxFuture<'static, Result<Bytes, Status>>;
-
-/// The part of another protocol that answers at the leader of a region, for the nodes of all regions.
-pub trait Coordinate: Send + Sync {
-    /// Answers a question. Only that protocol knows what the bytes mean.
-    fn answer<'a>(&'a self, gateway: &'a Gateway, question: Bytes) -> BoxFuture<'a, Bytes>;
-
-    /// Changes a question for another region, and its way, so that no resident payload reaches an excluded region.
-    fn confine(&self, gateway: &Gateway, to: &RegionName, question: &mut Bytes, way: &mut Way);
-}
 
 /// Largest number of regions that an append is carried to: the home, and the next home if the stream has
 /// moved by then. The limit ends a loop between two regions that each take the other for the home.

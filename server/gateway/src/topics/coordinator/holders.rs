@@ -24,7 +24,7 @@ pub(super) fn staged_for(request: &transaction::Request) -> impl Iterator<Item =
 
 /// Keeps resident batches from third regions, and from an excluded coordinator. That one still gets the request, so that a
 /// producer whose id has moved there learns that it is fenced.
-pub(super) fn confine(gateway: &Gateway, to: &RegionName, encoded: &mut Bytes, way: &mut Way) {
+pub(crate) fn confine(gateway: &Gateway, to: &RegionName, encoded: &mut Bytes, way: &mut Way) {
     let log = gateway.shard_of_access().state();
     if log.region(|region| region.residency().is_empty()) {
         return;

@@ -23,6 +23,7 @@ mod unfinished;
 
 pub(super) use commit::copy_tag;
 pub(super) use frontier::frontier_of;
+pub(crate) use holders::confine;
 pub(super) use known::{Known, current, group_names};
 pub(super) use ledger::fold;
 pub(super) use question::{ask_group, ask_transaction};
@@ -33,8 +34,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::route::Way;
-use crate::{AppendError, Coordinate, Failed, Gateway, Pass};
+use crate::{AppendError, Failed, Gateway, Pass};
 use anabranch_base::admission::Caller;
 use anabranch_base::env::blocking;
 use anabranch_core::kafka::Code;
@@ -117,12 +117,13 @@ pub struct Coordinator {
     writers: placing::Writers,
 }
 
-impl Coordinate for Coordinator {
-    fn confine(&self, gateway: &Gateway, to: &RegionName, question: &mut Bytes, way: &mut Way) {
-        holders::confine(gateway, to, question, way);
-    }
-
-    fn answer<'a>(&'a self, gateway: &'a Gateway, question: Bytes) -> BoxFuture<'a, Bytes> {
+impl Coordinator {
+    /// Answers a question at the leader of a region, for the nodes of all regions.
+    pub(crate) fn answer<'a>(
+        &'a self,
+        gateway: &'a Gateway,
+        question: Bytes,
+    ) -> BoxFuture<'a, Bytes> {
         Box::pin(async move {
             let reply = match Question::decode(question) {
                 Some((question, batches)) => self.handle(gateway, question, batches).await,
