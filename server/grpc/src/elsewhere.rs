@@ -3,22 +3,9 @@
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 
-use anabranch_base::grpc::encoded::with_bodies;
 use anabranch_gateway::Gateway;
 use anabranch_gateway::route::{COORDINATE, Outgoing, Raw};
 use anabranch_proto::convert::REGION;
-use anabranch_proto::v1::access_server::AccessServer;
-use anabranch_proto::v1::aggregates_server::AggregatesServer;
-use anabranch_proto::v1::classes_server::ClassesServer;
-use anabranch_proto::v1::cluster_server::ClusterServer;
-use anabranch_proto::v1::conflicts_server::ConflictsServer;
-use anabranch_proto::v1::events_server::EventsServer;
-use anabranch_proto::v1::groups_server::GroupsServer;
-use anabranch_proto::v1::residency_server::ResidencyServer;
-use anabranch_proto::v1::retention_server::RetentionServer;
-use anabranch_proto::v1::timers_server::TimersServer;
-use anabranch_proto::v1::transactions_server::TransactionsServer;
-use anabranch_proto::v1::workers_server::WorkersServer;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -31,6 +18,7 @@ use tower::{Service, service_fn};
 
 use crate::Api;
 use crate::guarded::Guarded;
+use crate::routes::add_services;
 
 /// Largest request that is passed on. The largest ones carry session tokens and receipts.
 const REQUEST_BYTES_MAX: usize = 128 * 1024;
@@ -89,27 +77,7 @@ where
 
 /// Returns this node's services, to be called within the process.
 pub fn services(gateway: &Gateway) -> Services {
-    let inner =
-        Elsewhere { inner: routes(&Api { gateway: gateway.clone() }), gateway: gateway.clone() };
+    let routes = add_services(Routes::default(), &Api { gateway: gateway.clone() }, |_| Ok(()));
+    let inner = Elsewhere { inner: routes, gateway: gateway.clone() };
     Services::new(Guarded { inner, gateway: gateway.clone() })
-}
-
-fn routes(api: &Api) -> Routes {
-    let bytes_max = api.gateway.settings().limits.message_bytes();
-    Routes::new(ClusterServer::new(api.clone()))
-        .add_service(with_bodies(
-            EventsServer::new(api.clone())
-                .max_decoding_message_size(bytes_max)
-                .max_encoding_message_size(usize::MAX),
-        ))
-        .add_service(AggregatesServer::new(api.clone()).max_encoding_message_size(usize::MAX))
-        .add_service(ConflictsServer::new(api.clone()).max_encoding_message_size(usize::MAX))
-        .add_service(AccessServer::new(api.clone()))
-        .add_service(ClassesServer::new(api.clone()))
-        .add_service(GroupsServer::new(api.clone()))
-        .add_service(ResidencyServer::new(api.clone()))
-        .add_service(RetentionServer::new(api.clone()))
-        .add_service(TimersServer::new(api.clone()))
-        .add_service(TransactionsServer::new(api.clone()))
-        .add_service(WorkersServer::new(api.clone()))
 }

@@ -14,6 +14,7 @@ mod metered;
 mod operator;
 mod reflection;
 mod retried;
+mod routes;
 mod serve;
 mod services;
 #[cfg(test)]

@@ -6,31 +6,14 @@ use std::time::Duration;
 
 use anabranch_base::env::{Connection, Listener};
 use anabranch_base::grpc::Beside;
-use anabranch_base::grpc::encoded::with_bodies;
 use anabranch_gateway::Gateway;
-use anabranch_proto::convert::refusal_status;
-use anabranch_proto::keda::external_scaler_server::ExternalScalerServer;
 use anabranch_proto::lane::GREETING;
-use anabranch_proto::v1::access_server::AccessServer;
-use anabranch_proto::v1::aggregates_server::AggregatesServer;
-use anabranch_proto::v1::classes_server::ClassesServer;
-use anabranch_proto::v1::cluster_server::ClusterServer;
-use anabranch_proto::v1::conflicts_server::ConflictsServer;
-use anabranch_proto::v1::events_server::EventsServer;
-use anabranch_proto::v1::groups_server::GroupsServer;
-use anabranch_proto::v1::residency_server::ResidencyServer;
-use anabranch_proto::v1::retention_server::RetentionServer;
-use anabranch_proto::v1::timers_server::TimersServer;
-use anabranch_proto::v1::transactions_server::TransactionsServer;
-use anabranch_proto::v1::workers_server::WorkersServer;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use tokio_util::task::TaskTracker;
-use tonic::service::InterceptorLayer;
 use tonic::transport::Server;
 use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, health_reporter};
-use tower::Layer;
 use tower::layer::layer_fn;
 
 use super::beside::Reworded;
@@ -40,6 +23,7 @@ use super::metered::Metered;
 use super::{Api, reflection};
 use crate::elsewhere::Elsewhere;
 use crate::guarded::Guarded;
+use crate::routes::add_services;
 
 /// Largest number of bytes of a request's headers.
 const HEADER_BYTES_MAX: u32 = 32 * 1024;
@@ -88,21 +72,6 @@ async fn serve_until(
 ) -> Result<(), tonic::transport::Error> {
     let settings = api.gateway.settings();
     let bytes_max = settings.limits.message_bytes();
-    let events = EventsServer::new(api.clone())
-        .max_decoding_message_size(bytes_max)
-        .max_encoding_message_size(usize::MAX);
-    let aggregates = AggregatesServer::new(api.clone())
-        .max_decoding_message_size(bytes_max)
-        .max_encoding_message_size(usize::MAX);
-    let conflicts = ConflictsServer::new(api.clone())
-        .max_decoding_message_size(bytes_max)
-        .max_encoding_message_size(usize::MAX);
-    let classes = ClassesServer::new(api.clone());
-    let asked = api.clone();
-    let of_members = InterceptorLayer::new(move |request| {
-        asked.gateway.check_member().map(|()| request).map_err(refusal_status)
-    });
-    let cluster = ClusterServer::new(api.clone());
     let (health, health_service) = health_reporter();
     let admission = api.gateway.admission().clone();
     let metered = layer_fn(move |inner| Metered {
@@ -124,20 +93,7 @@ async fn serve_until(
         .layer(metered)
         .layer(in_our_words(bytes_max))
         .layer(elsewhere)
-        .add_routes(reflection::add_to(routes))
-        .add_service(of_members.layer(with_bodies(events)))
-        .add_service(of_members.layer(aggregates))
-        .add_service(of_members.layer(conflicts))
-        .add_service(of_members.layer(classes))
-        .add_service(of_members.layer(GroupsServer::new(api.clone())))
-        .add_service(of_members.layer(ResidencyServer::new(api.clone())))
-        .add_service(of_members.layer(RetentionServer::new(api.clone())))
-        .add_service(of_members.layer(TimersServer::new(api.clone())))
-        .add_service(of_members.layer(TransactionsServer::new(api.clone())))
-        .add_service(of_members.layer(WorkersServer::new(api.clone())))
-        .add_service(of_members.layer(ExternalScalerServer::new(api.clone())))
-        .add_service(of_members.layer(AccessServer::new(api.clone())))
-        .add_service(cluster)
+        .add_routes(add_services(reflection::add_to(routes), &api, Gateway::check_member))
         .add_service(health_service);
     let gateway = api.gateway.clone();
     let stop = async move {
