@@ -1,6 +1,6 @@
 //! The HTTP/JSON API: `openapi.yaml` is its contract, and docs/develop/http-api.md its manual.
 //!
-//! Each request becomes a call of the node's own gRPC services, within the process. So this crate decides nothing about
+//! Each request becomes a call of the gateway. So this crate decides nothing about
 //! permissions, quotas, shards or homes. It only translates.
 
 mod aggregates;
@@ -22,7 +22,7 @@ mod sites;
 mod timers;
 
 pub use serve::serve;
-pub use sites::is_own_name;
+pub use sites::{is_own_name, is_same_site};
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ use anabranch_gateway::Gateway;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::{get, post, put};
 
@@ -47,6 +47,17 @@ struct Node {
 }
 
 type Answer = Result<Response, Failure>;
+
+/// Returns the calls that the console's pages make. They only read. The console guards them against other sites.
+pub fn for_console(gateway: Gateway) -> Router {
+    let node = Arc::new(Node { gateway, origins: Vec::new() });
+    Router::new()
+        .route("/v1/categories/{category}/aggregates", get(aggregates::list))
+        .route("/v1/timers", get(timers::list))
+        .route("/v1/residency", get(residency::list))
+        .route_layer(from_fn_with_state(node, door::users_only))
+        .layer(map_response(async |response: Response| (sites::ALWAYS, response)))
+}
 
 fn router(node: Arc<Node>) -> Router {
     let routes = Router::new()

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use anabranch_base::env::Remote;
 use axum::extract::{Request, State};
 use axum::http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN};
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::{CONTRACT_PATH, Failure, Node};
 
 /// Without `no-transform`, a proxy that compresses would hold back the events of a subscription.
-const ALWAYS: [(&str, &str); 3] = [
+pub(crate) const ALWAYS: [(&str, &str); 3] = [
     ("cache-control", "no-store, no-transform"),
     ("x-content-type-options", "nosniff"),
     ("vary", "origin"),
@@ -58,28 +58,35 @@ fn refusal(node: &Node, request: &Request, is_listed: bool) -> Option<String> {
     let text = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
     let host =
         request.uri().authority().map(|name| name.as_str()).or(text("host")).unwrap_or_default();
-    let is_of_host = |origin: &str| {
-        origin.split_once("://").is_some_and(|(_, name)| name.eq_ignore_ascii_case(host))
-    };
     if !Remote::of(request.extensions()).is_encrypted {
         if node.gateway.tls().is_some_and(|tls| tls.is_required) {
             return Some("this node takes requests only over TLS: use https://".into());
         }
-        if !is_own_name(host) && !node.origins.iter().any(|origin| is_of_host(origin)) {
+        if !is_own_name(host) && !node.origins.iter().any(|origin| is_of_host(origin, host)) {
             return Some(format!(
                 "without https, this node does not answer to the name {host:?}: use its IP address, or add \"http://{host}\" to http-origins"
             ));
         }
     }
-    let is_own = match (text("sec-fetch-site"), text("origin")) {
-        (Some(site), _) => matches!(site, "same-origin" | "none"),
-        // Browsers leave the first header out if the connection has no TLS and is not local.
-        (None, origin) => origin.is_none_or(is_of_host),
-    };
+    let is_own = is_same_site(request.headers(), host);
     let is_link_to_contract =
         request.uri().path() == CONTRACT_PATH && text("sec-fetch-mode") == Some("navigate");
     (!is_own && !is_listed && !is_link_to_contract)
         .then(|| "another site has sent this request, and http-origins does not list it".into())
+}
+
+fn is_of_host(origin: &str, host: &str) -> bool {
+    origin.split_once("://").is_some_and(|(_, name)| name.eq_ignore_ascii_case(host))
+}
+
+/// Returns true unless a browser says that a page of another site than `host` has sent the request.
+pub fn is_same_site(headers: &HeaderMap, host: &str) -> bool {
+    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    match (text("sec-fetch-site"), text("origin")) {
+        (Some(site), _) => matches!(site, "same-origin" | "none"),
+        // Browsers leave the first header out if the connection has no TLS and is not local.
+        (None, origin) => origin.is_none_or(|origin| is_of_host(origin, host)),
+    }
 }
 
 /// Returns true if no site on the internet can have this name.

@@ -7,17 +7,14 @@
 //! - A site can send requests without reading the answers. So data is only given to requests that the browser
 //!   marks as coming from these pages. Changes also need a JSON body, which other sites cannot send.
 
-use anabranch_http::is_own_name;
+use anabranch_http::{is_own_name, is_same_site};
 use axum::extract::{ConnectInfo, Request};
-use axum::http::header::{CONTENT_TYPE, HOST, ORIGIN};
+use axum::http::header::{CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::env::Remote;
-
-/// Header in which browsers say where a request comes from.
-const FETCH_SITE: &str = "sec-fetch-site";
 
 /// Serves the request, unless another site may have caused it.
 pub(super) async fn own_pages_only(
@@ -49,13 +46,7 @@ fn refusal(
     if !is_data {
         return None;
     }
-    let from_here = match (text(FETCH_SITE), text(ORIGIN.as_str())) {
-        (Some(site), _) => matches!(site, "same-origin" | "none"),
-        // Browsers leave the first header out if the connection has no TLS and is not local.
-        (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, name)| name == host),
-        (None, None) => true,
-    };
-    if !from_here {
+    if !is_same_site(headers, host) {
         return Some("another site has sent this request");
     }
     let is_json = text(CONTENT_TYPE.as_str()).is_some_and(|kind| kind == "application/json");

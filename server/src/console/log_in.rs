@@ -53,11 +53,12 @@ pub(super) async fn users_only(
     if gateway.settings().access.is_some() && !keeps_secrets(&remote) {
         return (StatusCode::FORBIDDEN, "your password would cross the network without encryption: open this address with https\n").into_response();
     }
-    let visitor =
-        Visitor { remote, authorization: request.headers_mut().remove(AUTHORIZATION), gateway };
+    let authorization = request.headers().get(AUTHORIZATION).cloned();
+    let visitor = Visitor { remote: remote.clone(), authorization, gateway };
     match visitor.check().await {
         Ok(_) => {
             request.extensions_mut().insert(visitor);
+            request.extensions_mut().insert(remote);
             next.run(request).await
         }
         Err(refusal @ (Refusal::NotLoggedIn(_) | Refusal::Denied(_))) => {

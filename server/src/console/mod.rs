@@ -3,9 +3,9 @@
 //! A node opens it only if `listen.console` is set. It serves HTTP and HTTPS alike. With access control, the pages need a
 //! log-in ([`log_in`]); metrics and probes never do.
 //!
-//! The pages show what the same user can ask for as a client. Their data comes from the node's own services, which are
-//! called within the process ([`Services`]). These also pass questions on to other regions, so that a browser
-//! needs to reach one node only.
+//! The pages show what the same user can ask for as a client. They use the HTTP API where it has the call. Other data comes from the
+//! node's own services, which are called within the process ([`Services`]). These also pass questions on to other regions,
+//! so that a browser needs to reach one node only.
 
 mod data;
 mod guard;
@@ -63,7 +63,8 @@ pub async fn serve(
 
 /// Returns everything that the port serves. Each part of it is a router of its own, merged here.
 fn router(parts: Parts) -> Router {
-    let for_people = pages::router().merge(data::router(parts.clone()));
+    let api = anabranch_http::for_console(parts.gateway.clone());
+    let for_people = pages::router().merge(data::router(parts.clone())).nest("/data", api);
     let for_people =
         for_people.layer(from_fn_with_state(parts.gateway.clone(), log_in::users_only));
     probes::router(parts).merge(for_people.layer(from_fn(guard::own_pages_only)))

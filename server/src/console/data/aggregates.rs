@@ -1,8 +1,6 @@
-//! Aggregates: a list from this region, and one of them as each region has it.
+//! Aggregates: the definitions, and one aggregate as each region has it.
 
-use anabranch_proto::v1::{
-    Aggregate, DefinitionsRequest, GetAggregateRequest, QueryRequest, StatusRequest,
-};
+use anabranch_proto::v1::{Aggregate, DefinitionsRequest, GetAggregateRequest, StatusRequest};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -27,16 +25,6 @@ pub(super) async fn definitions(data: Data) -> Answer {
         }))
     });
     Ok(Json(json!({ "definitions": definitions.collect::<Vec<_>>() })))
-}
-
-/// Returns a page of the aggregates of a category.
-pub(super) async fn list(data: Data, asked: Asked) -> Answer {
-    let category = asked.text("category");
-    let request =
-        QueryRequest { category, after: asked.text("after"), limit: 50, ..Default::default() };
-    let answer = data.aggregates().query(request).await?.into_inner();
-    let aggregates: Vec<_> = answer.aggregates.iter().map(shown).collect();
-    Ok(Json(json!({ "aggregates": aggregates, "next": answer.next })))
 }
 
 /// Returns the aggregate of one stream, asked in each region.

@@ -10,10 +10,8 @@ mod groups;
 mod live;
 mod proof;
 mod regions;
-mod residency;
 mod schemas;
 mod sent;
-mod timers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,16 +85,13 @@ pub(super) fn router(parts: super::Parts) -> Router {
         .route("/data/streams", get(events::streams))
         .route("/data/events", get(events::events))
         .route("/data/append", get(append::offer).post(append::append))
-        .route("/data/residency", get(residency::rules))
         .route("/data/schema", get(schemas::current))
         .route("/data/definitions", get(aggregates::definitions))
-        .route("/data/aggregates", get(aggregates::list))
         .route("/data/aggregate", get(aggregates::in_each_region))
         .route("/data/conflicts", get(conflicts::list))
         .route("/data/resolve", post(conflicts::resolve))
         .route("/data/groups", get(groups::list))
         .route("/data/group", get(groups::one).post(group_actions::act))
-        .route("/data/timers", get(timers::list))
         .route("/data/proof", get(proof::proof))
         .route("/data/access", get(access::list))
         .route("/data/explain", get(access::explain))
@@ -216,7 +211,7 @@ impl From<Status> for Failure {
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        (self.code, Json(json!({ "error": self.message }))).into_response()
+        (self.code, Json(json!({ "message": self.message }))).into_response()
     }
 }
 

@@ -43,7 +43,7 @@ export function page({ draw, asked }) {
   };
   const loadNames = (after) => attempt(async () => {
     if (!chosen()) return;
-    const found = await ask("aggregates", { category: chosen(), after });
+    const found = await ask(`v1/categories/${encodeURIComponent(chosen())}/aggregates`, { after, limit: 50 });
     if (after) found.aggregates.unshift(...state.aggregates.aggregates);
     state.aggregates = found;
   });

@@ -85,7 +85,7 @@ async function answer(request) {
   } catch {
     throw new Error(text.trim() || `the node answered with code ${response.status}`);
   }
-  if (!response.ok) throw new Error(json.error);
+  if (!response.ok) throw new Error(json.message);
   return json;
 }
 

@@ -95,7 +95,7 @@ export function page({ draw, asked, go, overview }) {
   loadNames();
   // If these fail, the list of events shows the reason.
   ask("append").then(({ allowed }) => change({ mayAppend: allowed }), () => {});
-  ask("residency").then(change, () => {});
+  ask("v1/residency").then(change, () => {});
   if (ownCategory && !ownCategory.startsWith("$")) ask("schema", { category: ownCategory }).then(change, () => {});
   return ({ order: { events, final } }) => {
     const held = order === "global" ? final : events;

@@ -18,7 +18,7 @@ export function page({ draw, asked: { stream, after }, go }) {
       h("input", { name: "stream", value: stream, placeholder: "Stream", "aria-label": "Stream" }),
       h("button", {}, "Find")),
     content);
-  const load = () => ask("timers", { stream, after }).then(
+  const load = () => ask("v1/timers", { stream, after }).then(
     (found) => redraw(table(found, stream)),
     (error) => redraw(failed(error, load)));
   load();
@@ -36,7 +36,8 @@ function table({ timers, next }, stream) {
     next && h("p", {}, h("a", { href: address("/timers", { stream, after: next }) }, "Next page")));
 }
 
-function row({ stream, id, type, due }) {
+function row({ stream, id, type, due: date }) {
+  const due = Date.parse(date);
   const left = due - Date.now();
   return h("tr", { "data-key": `${stream}/${id}` },
     h("td", {}, clock(due), " ", h("span", { class: "quiet" }, left > 0 ? `in ${span(left)}` : `${span(-left)} ago`)),
