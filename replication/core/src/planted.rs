@@ -350,7 +350,7 @@ bugs! {
     DeletionsNotInCheckpoint = "deletions-not-in-checkpoint",
     /// An append passes a tombstone that is on its way (law of deletion).
     TombstoneOnItsWayMissed = "tombstone-on-its-way-missed",
-    /// An event that arrives after a concurrent tombstone stays (the law of deletion).
+    /// An event that arrives after a concurrent tombstone stays (law of deletion).
     EventOutlivesTombstone = "event-outlives-tombstone",
     /// Compaction removes a tombstone that is deleted itself, so its stream opens again (law of deletion).
     MarkersCompacted = "markers-compacted",
