@@ -83,7 +83,7 @@ enum Content {
     },
     /// Deleted events up to the end.
     Deleted,
-    /// Deleted events, of which the last is not found yet, or records for which there is no room.
+    /// Deleted events, of which the last is not found yet, or records that do not fit.
     Searching,
 }
 
@@ -102,7 +102,7 @@ impl Session {
     /// Returns the records of some partitions, once there are enough, or the time is over.
     ///
     /// # Errors
-    /// The caller is no longer let in, or has too much in progress.
+    /// The caller is not let in any more, or has too much in progress.
     pub async fn fetch(&mut self, fetch: Fetch) -> Result<ByTopic<Result<Records, Code>>, Refusal> {
         let Fetch { wait, least, bytes, is_committed, asked } = fetch;
         let (until, bytes) = (Instant::now() + WAIT_MAX.min(wait), bytes.min(ANSWER_BYTES));
