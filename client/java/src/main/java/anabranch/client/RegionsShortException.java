@@ -12,7 +12,8 @@ public final class RegionsShortException extends AnabranchException {
     RegionsShortException(Appended appended, List<String> missing) {
         super(missing.isEmpty()
                 ? "written, but so far only in " + appended.regions() + " of the requested regions"
-                : "the change is stored and still on its way, but it is not in force yet everywhere; missing: " + missing, null);
+                : "the change is stored and still on its way, but it is not in force yet everywhere; missing: " + missing,
+                null);
         this.appended = appended;
         this.missing = List.copyOf(missing);
     }
