@@ -48,6 +48,8 @@ use crate::{conflict, rights};
 
 /// Beginning of the names of the streams with [`Record`]s. The category follows.
 pub const PREFIX: &str = "$retention-";
+/// Category of those streams.
+pub const CATEGORY: &str = PREFIX.split_at(PREFIX.len() - 1).0;
 /// Beginning of the name of the stream in which KurrentDB's clients keep the settings of a stream.
 pub const SETTINGS_PREFIX: &str = "$$";
 /// Type of its events.

@@ -11,7 +11,7 @@ use anabranch_core::aggregate::{Catalog, Definition};
 use anabranch_core::codec::Reader;
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
-use anabranch_core::retention::{Record, Scope};
+use anabranch_core::retention::{self, Record, Scope};
 use anabranch_core::{Chain, Context, ShardId};
 use anabranch_log::derived::states::{StateError, States};
 use anabranch_log::index::{Direction, Wanted};
@@ -33,8 +33,6 @@ use crate::states::Reach;
 use catch_up::CatchingUp;
 use kept::Kept;
 
-/// Category of the records of retention.
-const RETENTION: &str = "$retention";
 /// Events and bytes in one read.
 const READ_EVENTS: usize = 512;
 const READ_BYTES: usize = 1024 * 1024;
@@ -220,7 +218,7 @@ impl<V: View> Follower<V> {
     ) -> Result<u64, StoreError> {
         let served = serving.keys().map(|name| Wanted::Category(name));
         let mut wanted: Vec<_> = served.chain([Wanted::Category(Definition::CATEGORY)]).collect();
-        wanted.extend((!serving.is_empty()).then_some(Wanted::Category(RETENTION)));
+        wanted.extend((!serving.is_empty()).then_some(Wanted::Category(retention::CATEGORY)));
         self.view.store().next_candidate(self.next, &wanted)
     }
 
@@ -264,7 +262,8 @@ impl<V: View> Follower<V> {
         let positions = slice.positions();
         self.stability.pass(slice.bundle(), positions.start);
         let wanted = |name: &str| {
-            [Definition::CATEGORY, RETENTION].contains(&name) || serving.contains_key(name)
+            [Definition::CATEGORY, retention::CATEGORY].contains(&name)
+                || serving.contains_key(name)
         };
         let mut wanted: Vec<Seen> = seen(slice, wanted).collect();
         let declares = |seen: &Seen| category(&seen.event.stream) == Definition::CATEGORY;
