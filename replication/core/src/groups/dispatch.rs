@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub use self::backlog::Rest;
 use super::lane::{self, LaneId};
-use super::{Failed, Group, HELD_MAX, Outcome, Receipt, Settings};
+use super::{Failed, Group, HELD_MAX, Outcome, Reason, Receipt, Settings};
 use crate::context::Context;
 use crate::id::{Dot, RegionName, Seq};
 use crate::planted::{self, Bug};
@@ -40,12 +40,6 @@ const MEMBERS_MAX: usize = 1_024;
 pub const ANSWER_BYTES: usize = 1024 * 1024;
 /// Number of events that are not for the group, after which that is recorded. No one reads them again then.
 const PASS_EVERY: u64 = 10_000;
-/// Beginning of the reasons with which the leader ends an attempt.
-const SILENT: &str = "its member did not settle it";
-/// End of such a reason if the member has stopped asking.
-const GONE: &str = ", and is gone";
-/// Reason with which a node ends the attempt of a client whose connection has ended.
-pub const CLIENT_GONE: &str = "its client did not settle it, and is gone";
 
 /// Event of the log that is for the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -392,10 +386,10 @@ impl Dispatch {
             let is_gone = heard.is_none_or(|heard| now >= heard + timeout / 2);
             leases.iter().filter_map(move |lease| {
                 let reason = if now >= lease.since + timeout {
-                    format!("{SILENT} for {timeout:?}{}", if is_gone { GONE } else { "" })
+                    if is_gone { Reason::MemberGone } else { Reason::Overdue }
                 } else if heard.is_none() && !group.settings.keeps_order() {
                     // The members of such a group are nodes, which count the time themselves.
-                    format!("{SILENT}{GONE}")
+                    Reason::MemberGone
                 } else {
                     return None;
                 };
@@ -634,17 +628,13 @@ impl Dispatch {
     }
 }
 
-/// Returns true for a reason that the store itself gives, and later reads again.
-pub fn is_own_reason(reason: &str) -> bool {
-    reason.starts_with(SILENT) || reason == CLIENT_GONE
-}
-
 /// Returns true if the event may have crashed its member, and has done so before or has one attempt left. It then goes
 /// out alone. Otherwise all events that a member holds with it would keep failing too.
 pub fn is_suspect(group: &Group, dot: &Dot) -> bool {
     group.failed.get(dot).is_some_and(|Failed { attempts, reason, .. }| {
-        let is_repeated = *attempts > 1 && reason.ends_with(GONE) && group.settings.keeps_order();
-        reason.starts_with(SILENT)
+        let is_repeated =
+            *attempts > 1 && *reason == Reason::MemberGone && group.settings.keeps_order();
+        matches!(reason, Reason::Overdue | Reason::MemberGone)
             && (is_repeated || *attempts == group.settings.attempts.saturating_sub(1))
     })
 }

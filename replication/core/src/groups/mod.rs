@@ -13,6 +13,7 @@ mod attempts;
 mod dispatch;
 mod dots;
 mod lane;
+mod reason;
 mod record;
 mod retrace;
 mod retries;
@@ -25,14 +26,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use attempts::Attempts;
-pub use dispatch::{
-    ANSWER_BYTES, CLIENT_GONE, Dispatch, Found, LANES_MAX, Request, Rest, is_own_reason, is_suspect,
-};
+pub use dispatch::{ANSWER_BYTES, Dispatch, Found, LANES_MAX, Request, Rest, is_suspect};
+pub use reason::{REASON_BYTES, Reason};
 
 pub(crate) use record::SETTLED;
 pub use record::{
-    Change, ENCRYPTED_REASON, HANDED_OVER, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record,
-    STARTED, is_name, name_in, stream_of,
+    Change, HANDED_OVER, NAME_BYTES, Outcome, Receipt, Record, STARTED, is_name, name_in, stream_of,
 };
 pub use retrace::Retrace;
 pub use retries::{DELAY_MAX, Retries};
@@ -123,7 +122,7 @@ pub struct Failed {
     /// True if it is put aside, and its stream continues without it.
     pub is_parked: bool,
     /// Reason of the last failure.
-    pub reason: String,
+    pub reason: Reason,
     /// Time of the last failure.
     pub stamp: Stamp,
     /// Time after `stamp` before which it does not come again. Zero if the member has chosen none.

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 
+use super::reason::{REASON_BYTES, first};
 use super::stored::{get_dot, get_home, get_text, put_dot, put_home};
-use super::{Settings, Update};
+use super::{Reason, Settings, Update};
 use crate::class::Home;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
@@ -16,10 +17,6 @@ use crate::stamp::Stamp;
 
 /// Longest name of a group, in bytes.
 pub const NAME_BYTES: usize = 100;
-/// Bytes of a reason that are kept.
-pub const REASON_BYTES: usize = 256;
-/// Beginning of a reason that is encrypted. Such a one may be twice as long.
-pub const ENCRYPTED_REASON: &str = "\u{1}";
 
 const PREFIX: &str = "$group-";
 const VERSION: u8 = 1;
@@ -79,11 +76,10 @@ pub struct Receipt {
 pub enum Outcome {
     /// The event is handled, or need not be.
     Done,
-    /// The event comes again after a pause, and its stream waits. After the last attempt it is parked. The text
-    /// is the reason.
-    Retry(String),
-    /// The event is put aside, and its stream continues. The text is the reason.
-    Park(String),
+    /// The event comes again after a pause, and its stream waits. After the last attempt it is parked.
+    Retry(Reason),
+    /// The event is put aside, and its stream continues.
+    Park(Reason),
 }
 
 /// Change that an operator or a leader makes to a group.
@@ -377,7 +373,7 @@ fn get_change(kind: &str, reader: &mut Reader) -> Result<Change, DecodeError> {
         })),
         GAP_FOUND => Ok(Change::Gap {
             deleted: Stamp(reader.u64("stamp")?),
-            stream: shortened(&get_text(reader)?).to_owned(),
+            stream: first(&get_text(reader)?, REASON_BYTES).to_owned(),
         }),
         GAP_ACCEPTED => Ok(Change::AcceptGap),
         _ => Err(DecodeError::Text { what: "type of a record" }),
@@ -393,20 +389,20 @@ fn put_settled(settled: &[(Receipt, Outcome)], out: &mut Vec<u8>) {
         for (receipt, outcome) in run {
             receipt.put_own(out);
             let (kind, reason) = match outcome {
-                Outcome::Done => (DONE, ""),
-                Outcome::Retry(reason) => (RETRY, &**reason),
-                Outcome::Park(reason) => (PARK, &**reason),
+                Outcome::Done => (DONE, None),
+                Outcome::Retry(reason) => (RETRY, Some(reason)),
+                Outcome::Park(reason) => (PARK, Some(reason)),
             };
             out.put_byte(kind);
-            if kind != DONE {
-                out.put_slice_with_len(shortened(reason).as_bytes());
+            if let Some(reason) = reason {
+                out.put_slice_with_len(reason.text().as_bytes());
             }
         }
     }
 }
 
 fn get_settled(reader: &mut Reader) -> Result<Vec<(Receipt, Outcome)>, DecodeError> {
-    let reason = |reader: &mut Reader| get_text(reader).map(|reason| shortened(&reason).to_owned());
+    let reason = |reader: &mut Reader| get_text(reader).map(|text| Reason::stored(&text));
     let mut settled = Vec::new();
     while !reader.is_empty() {
         let start = reader.u64("start")?;
@@ -425,9 +421,4 @@ fn get_settled(reader: &mut Reader) -> Result<Vec<(Receipt, Outcome)>, DecodeErr
         }
     }
     Ok(settled)
-}
-
-fn shortened(reason: &str) -> &str {
-    let most = if reason.starts_with(ENCRYPTED_REASON) { 2 * REASON_BYTES } else { REASON_BYTES };
-    &reason[..reason.floor_char_boundary(most)]
 }

@@ -77,7 +77,7 @@ impl Group {
                 if failed.is_parked { IS_PARKED } else { 0 }
                     | if is_delayed { IS_DELAYED } else { 0 },
             );
-            out.put_slice_with_len(failed.reason.as_bytes());
+            out.put_slice_with_len(failed.reason.text().as_bytes());
             out.put_u64(failed.stamp.0);
             if is_delayed {
                 out.put_u32(failed.delay.as_millis().try_into().unwrap_or(u32::MAX));
@@ -134,7 +134,7 @@ impl Group {
             let lane = reader.u64("lane")?;
             let attempts = reader.u32("attempts")?;
             let flags = reader.byte("parked")?;
-            let reason = get_text(reader)?;
+            let reason = super::Reason::stored(&get_text(reader)?);
             let stamp = Stamp(reader.u64("stamp")?);
             let delay_ms = if flags & IS_DELAYED == 0 { 0 } else { reader.u32("delay")? };
             let delay = Duration::from_millis(delay_ms.into());

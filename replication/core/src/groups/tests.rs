@@ -130,7 +130,7 @@ impl World {
     }
 
     fn retry_after(&mut self, site: usize, receipt: Receipt, millis: u64) -> Result<(), Refusal> {
-        let record = Record::Settled(vec![(receipt, Outcome::Retry("later".to_owned()))]);
+        let record = Record::Settled(vec![(receipt, Outcome::Retry("later".into()))]);
         self.append(site, delayed_by(Duration::from_millis(millis)).put_into(record.event(GROUP)))
     }
 
@@ -315,9 +315,9 @@ impl World {
             held.remove(nth);
         }
         let outcome = match self.rng.random_range(0..10) {
-            0 => Outcome::Park("bad".to_owned()),
+            0 => Outcome::Park("bad".into()),
             1 => return drop(self.retry_after(site, receipt, 2_500)),
-            2..5 => Outcome::Retry("later".to_owned()),
+            2..5 => Outcome::Retry("later".into()),
             _ => Outcome::Done,
         };
         let _ = self.write(site, &Record::Settled(vec![(receipt, outcome)]));
@@ -431,11 +431,19 @@ fn pauses_double_until_the_event_is_parked_and_its_stream_continues() {
         assert_eq!(world.fetch_after(pause - 1), []);
         let receipt = world.fetch_after(1).remove(0);
         assert!(!world.sites[0].group().has_passed(&receipt.dot));
-        world.write(0, &Record::Settled(vec![(receipt, Outcome::Retry("é".repeat(999)))])).unwrap();
+        world
+            .write(
+                0,
+                &Record::Settled(vec![(receipt, Outcome::Retry(Reason::Said("é".repeat(999))))]),
+            )
+            .unwrap();
     }
     assert_eq!(world.fetch_after(0)[0].dot.seq, Seq(3));
     let (dot, parked) = world.sites[1].group().parked().next().unwrap();
-    assert_eq!((dot.seq, parked.attempts, parked.reason.len()), (Seq(2), ATTEMPTS, REASON_BYTES));
+    assert_eq!(
+        (dot.seq, parked.attempts, parked.reason.text().len()),
+        (Seq(2), ATTEMPTS, REASON_BYTES)
+    );
 }
 
 #[test]

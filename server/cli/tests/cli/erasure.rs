@@ -13,12 +13,13 @@ use crate::region::{Region, eventually, one_region, regions_down, two_linked_reg
 
 const MARKER: &str = "ada@example.com";
 
-/// Lets a consumer park the only event of a category, with a reason that quotes it.
+/// Lets a consumer park the only event of a category, with a reason that quotes it. It begins like a reason of the store.
 async fn fail_with_quote(node: &Region, category: &str) {
     at(node, &format!("groups create {category} --category {category}"));
     let member = client("eu", node).group(category).member();
     let delivery = only(&member).await;
-    let reason = format!("no mailbox {}", String::from_utf8_lossy(&delivery.event.payload));
+    let payload = String::from_utf8_lossy(&delivery.event.payload);
+    let reason = format!("its member did not settle it: no mailbox {payload}");
     member.settle(&[(delivery.receipt, Outcome::Park(reason))]).await.unwrap();
 }
 

@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use anabranch_base::env::blocking;
 use anabranch_base::keys::quote;
 use anabranch_core::event::LINK;
-use anabranch_core::groups::{
-    ENCRYPTED_REASON, Failed, Outcome, REASON_BYTES, Receipt, is_own_reason,
-};
+use anabranch_core::groups::{Failed, Outcome, Reason, Receipt};
 use anabranch_core::subject::SUBJECT;
 use anabranch_core::{Dot, EventView, Region};
 use anabranch_log::store::StoreError;
@@ -30,7 +28,7 @@ pub(super) async fn protect(
 ) -> Result<(), StoreError> {
     let reasons =
         Vec::from_iter(settled.iter_mut().filter_map(|(receipt, outcome)| match outcome {
-            Outcome::Retry(reason) | Outcome::Park(reason) if !is_own_reason(reason) => {
+            Outcome::Retry(reason @ Reason::Said(_)) | Outcome::Park(reason @ Reason::Said(_)) => {
                 Some((&receipt.dot, reason))
             }
             _ => None,
@@ -44,15 +42,14 @@ pub(super) async fn protect(
         (state.store().clone(), reasons.iter().map(|(dot, _)| (*dot).clone()).collect());
     let events = blocking(move || by_dots(&store, dots, |one| one.event)).await?;
     for (dot, reason) in reasons {
-        reason.truncate(reason.floor_char_boundary(REASON_BYTES));
         *reason = match events.get(dot).filter(|event| !event.is_stub()) {
-            None => GONE.to_owned(),
-            Some(event) if event.is_resident() => RESIDENT.to_owned(),
-            Some(event) if has_subject(event) => WITH_SUBJECT.to_owned(),
+            None => GONE.into(),
+            Some(event) if event.is_resident() => RESIDENT.into(),
+            Some(event) if has_subject(event) => WITH_SUBJECT.into(),
             // The consumer of a link may have got the payload of its target.
-            Some(event) if *event.kind == *LINK => OF_LINK.to_owned(),
+            Some(event) if *event.kind == *LINK => OF_LINK.into(),
             Some(event) if encrypts => {
-                [ENCRYPTED_REASON, &BASE64.encode(quote::lock(event, reason))].concat()
+                Reason::Encrypted(BASE64.encode(quote::lock(event, &reason.text())))
             }
             Some(_) => continue,
         };
@@ -81,13 +78,12 @@ pub(super) fn read(
     let state = &**shard.state();
     let dots = failed.keys().filter(|dot| dot.origin.shard == shard.id()).map(|dot| (*dot).clone());
     by_dots(state.store(), dots.collect(), |one| {
-        let stored = &failed[&one.dot()].reason;
-        let reason = match stored.strip_prefix(ENCRYPTED_REASON) {
+        let reason = match &failed[&one.dot()].reason {
             _ if is_deleted(state, &one) => None,
-            Some(text) => {
+            Reason::Encrypted(text) => {
                 BASE64.decode(text).ok().and_then(|locked| quote::unlock(&one.event, &locked))
             }
-            None => Some(stored.clone()),
+            plain => Some(plain.text().into_owned()),
         };
         let reason = reason.unwrap_or_else(|| GONE.to_owned());
         if !is_shown(&one.event.stream) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::groups::{CLIENT_GONE, Group, Why};
+use anabranch_core::groups::{Group, Reason, Why};
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Dot, Event, Refusal};
@@ -110,7 +110,9 @@ impl Streams {
     pub fn was_lost(&self, group: &str, dot: &Dot) -> bool {
         self.state().region(|region| {
             region.groups().named(group).is_ok_and(|group| {
-                group.failing().any(|(one, failed)| one == dot && failed.reason == CLIENT_GONE)
+                group
+                    .failing()
+                    .any(|(one, failed)| one == dot && failed.reason == Reason::ClientGone)
             })
         })
     }

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::admission::Account;
-use anabranch_core::groups::{HELD_MAX, Outcome};
+use anabranch_core::groups::{HELD_MAX, Outcome, REASON_BYTES, Reason};
 use anabranch_core::refusal::Withheld;
 use anabranch_gateway::{Call, Pass};
 use anabranch_proto::kurrentdb::consume_request::Action;
-use anabranch_proto::v1::settlement::Outcome as Settled;
 use anabranch_proto::{Message, kurrentdb as wire, v1};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -243,7 +242,7 @@ impl Hub {
     fn settle(&self, number: u64, message: wire::ConsumeRequest) -> Result<(), Status> {
         let is_ack = message.ack.is_some();
         let settle = message.ack.or(message.nack).unwrap_or_default();
-        let reason = || settle.reason.chars().take(anabranch_core::groups::REASON_BYTES).collect();
+        let reason = || Reason::Said(settle.reason.chars().take(REASON_BYTES).collect());
         let outcome = match settle.action() {
             _ if is_ack => Outcome::Done,
             Action::Skip => Outcome::Done,
@@ -322,28 +321,11 @@ impl Member {
     }
 
     async fn settle(&self) -> Result<(), Status> {
-        let settlement = |(receipt, outcome): &(Bytes, Outcome)| {
-            let (outcome, reason) = match outcome {
-                Outcome::Done => (Settled::Done, ""),
-                Outcome::Retry(reason) => (Settled::Retry, &**reason),
-                Outcome::Park(reason) => (Settled::Park, &**reason),
-            };
-            v1::Settlement {
-                receipt: receipt.clone(),
-                outcome: outcome.into(),
-                reason: reason.to_owned(),
-                delay_ms: 0,
-            }
-        };
-        let settlements: Vec<_> =
-            self.hub.state.borrow().share.ended().iter().take(HELD_MAX).map(settlement).collect();
-        let count = settlements.len();
-        let request = v1::SettleRequest {
-            group: self.hub.subscription.name.clone(),
-            settlements,
-            session_token: Bytes::new(),
-        };
-        self.door.gateway.groups().settle(Call::new(Arc::clone(&self.pass), None), request).await?;
+        let ended =
+            Vec::from_iter(self.hub.state.borrow().share.ended().iter().take(HELD_MAX).cloned());
+        let count = ended.len();
+        let call = Call::new(Arc::clone(&self.pass), None);
+        self.door.gateway.groups().settle_own(call, &self.hub.subscription.name, ended).await?;
         self.hub.change(|state| state.share.on_durable(count));
         Ok(())
     }

@@ -7,15 +7,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use anabranch_core::EventId;
-use anabranch_core::groups::{HELD_MAX, Outcome};
+use anabranch_core::groups::{HELD_MAX, Outcome, Reason};
 use bytes::Bytes;
 
 use super::terms::Strategy;
 
 /// Bytes of events that wait or are out, at which no more are fetched.
 const HELD_BYTES: usize = 8 * 1024 * 1024;
-/// Reason of an attempt that ended with its connection.
-pub(super) const LOST: &str = anabranch_core::groups::CLIENT_GONE;
 
 /// Event that the consumer group has handed to this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +88,7 @@ impl<T: Clone> Share<T> {
         for Out { item, .. } in &left {
             let is_poison = left.len() == 1 && item.attempt >= self.attempts;
             let outcome = if is_poison { Outcome::Park } else { Outcome::Retry };
-            self.ended.push((item.receipt.clone(), outcome(LOST.to_owned())));
+            self.ended.push((item.receipt.clone(), outcome(Reason::ClientGone)));
         }
         if !left.is_empty() {
             self.waiting.clear();
@@ -142,10 +140,8 @@ impl<T: Clone> Share<T> {
     /// Takes an event from the consumer group.
     pub(super) fn offer(&mut self, item: Item<T>) {
         if item.attempt > self.attempts && !item.was_lost {
-            self.ended.push((
-                item.receipt,
-                Outcome::Park("its last attempt ended with its node".to_owned()),
-            ));
+            self.ended
+                .push((item.receipt, Outcome::Park("its last attempt ended with its node".into())));
         } else if self.blocking == 0 || item.was_lost {
             self.waiting.push_back(item);
         }
@@ -229,7 +225,10 @@ impl<T: Clone> Share<T> {
             let out = self.out.pop_front()?;
             self.end(
                 out,
-                Outcome::Retry(format!("its client did not settle it for {:?}", self.timeout)),
+                Outcome::Retry(Reason::Said(format!(
+                    "its client did not settle it for {:?}",
+                    self.timeout
+                ))),
             );
         }
     }

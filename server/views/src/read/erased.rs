@@ -55,7 +55,7 @@ fn without_reasons(view: &impl View, event: &EventView) -> Option<bytes::Bytes> 
         if let Outcome::Retry(reason) | Outcome::Park(reason) = outcome
             && is_kept.get(&receipt.dot) != Some(&true)
         {
-            reason.clear();
+            *reason = "".into();
         }
     }
     Some(Record::Settled(settled).event(name).payload)

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anabranch_core::groups::{DELAY_MAX, Outcome, Receipt};
+use anabranch_core::groups::{DELAY_MAX, Outcome, Reason, Receipt};
 use anabranch_core::{Context, SessionToken};
 use anabranch_proto::convert::invalid;
 use anabranch_proto::v1;
 use anabranch_proto::v1::settlement::Outcome as Asked;
+use bytes::Bytes;
 use futures_util::future::join_all;
 use tonic::Status;
 
@@ -28,7 +29,30 @@ impl Groups {
         request: v1::SettleRequest,
     ) -> Result<v1::SettleResponse, Status> {
         let v1::SettleRequest { group, settlements, session_token } = request;
-        let by_delay = read(settlements)?;
+        self.settle_in_shards(call, &group, read(settlements)?, session_token).await
+    }
+
+    /// Ends the attempts of a member that runs in this node, and so may give the store's own reasons.
+    #[anabranch_base::boxed]
+    pub async fn settle_own(
+        &self,
+        call: Call,
+        group: &str,
+        ended: Vec<(Bytes, Outcome)>,
+    ) -> Result<(), Status> {
+        let (receipts, outcomes): (Vec<_>, Vec<_>) = ended.into_iter().unzip();
+        let receipts = read_receipts("settlements", receipts).map_err(Failed::from)?;
+        let by_delay = ByDelay::from([(0, receipts.into_iter().zip(outcomes).collect())]);
+        self.settle_in_shards(call, group, by_delay, Bytes::new()).await.map(drop)
+    }
+
+    async fn settle_in_shards(
+        &self,
+        call: Call,
+        group: &str,
+        by_delay: ByDelay,
+        session_token: Bytes,
+    ) -> Result<v1::SettleResponse, Status> {
         // The first shard refuses the receipts that no shard has handed out.
         let shards = self.gateway.shards();
         let mut parts = Vec::new();
@@ -44,7 +68,7 @@ impl Groups {
         if parts.is_empty() {
             parts.push((shards.first(), Vec::new(), Duration::ZERO));
         }
-        let (call, group, session_token) = (&call, &group, &session_token);
+        let (call, session_token) = (&call, &session_token);
         let settle = |(shard, settled, delay)| async move {
             let mut seen =
                 self.enter_as_member(shard, &call.pass, group, session_token.clone()).await?;
@@ -77,8 +101,8 @@ fn read(mut settlements: Vec<v1::Settlement>) -> Result<ByDelay, Status> {
                 return Err(invalid(DELAY, "is only for a retry", 0, 0));
             }
             Asked::Done => Outcome::Done,
-            Asked::Retry => Outcome::Retry(one.reason),
-            Asked::Park => Outcome::Park(one.reason),
+            Asked::Retry => Outcome::Retry(Reason::Said(one.reason)),
+            Asked::Park => Outcome::Park(Reason::Said(one.reason)),
         };
         at_most(DELAY, "milliseconds", DELAY_MAX.as_millis() as usize, one.delay_ms as usize)
             .map_err(Failed::from)?;
