@@ -229,7 +229,7 @@ impl Node {
                 *id,
                 Served {
                     source: (environment.tell)(shard.source()),
-                    answer: Some(gateway.answerer(gateway::elsewhere::answer_call)),
+                    answer: Some(gateway.appends().answerer(gateway::elsewhere::answer_call)),
                 },
             )
         };
@@ -315,15 +315,17 @@ impl Node {
             Arc::clone(gateway.coordinator()).keep_committing(gateway.clone()),
         ));
         for shard in node.inner.shards.values() {
-            let firing = gateway.clone().fire_timers(shard.clone());
+            let firing = gateway.clone().appends().fire_timers(shard.clone());
             tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(firing));
         }
         if let Some(finishing) = finishing {
             tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(finishing));
         }
-        let recording = gateway.clone().record_graves();
+        let recording = gateway.clone().admin().record_graves();
         tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(recording));
-        tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(gateway.keep_door()));
+        tokio::spawn(
+            node.inner.ended.clone().run_until_cancelled_owned(gateway.access().keep_door()),
+        );
         if let Some((at_rest, source)) = at_rest.zip(node.inner.config.disk_key.clone()) {
             let places = rotation::Places::of(&node, &environment, at_rest.keyring());
             let following = at_rest.follow(source, move || places.clone().link());

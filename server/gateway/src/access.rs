@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_login::Tokens;
-use anabranch_shard::Shard;
 
 use super::Gateway;
 
@@ -58,21 +57,22 @@ pub(crate) struct Door {
     audit: Arc<audit::Audit>,
 }
 
-impl Gateway {
-    /// Returns the shard that holds users and roles.
-    pub(crate) fn shard_of_access(&self) -> &Shard {
-        self.shards().first()
-    }
+/// Log-ins, permissions, quotas and the audit log.
+#[derive(Clone)]
+pub struct Access {
+    pub(crate) gateway: Gateway,
+}
 
+impl Access {
     /// Writes the audit log and the heartbeats. Returns only if access control is off.
     #[anabranch_base::boxed]
     pub async fn keep_door(self) {
-        if let Some(settings) = &self.settings().access {
+        if let Some(settings) = &self.gateway.settings().access {
             tokio::join!(self.keep_audit(), self.keep_in_touch(settings.cut_off_limit));
         }
     }
 
     fn door(&self) -> &Door {
-        &self.inner.door
+        &self.gateway.inner.door
     }
 }

@@ -80,7 +80,7 @@ impl Aggregates {
             self.check_nothing_dropped(&call, &request, &definition).await?;
             self.check_merge_kept(&request, &definition).await?;
         }
-        in_each(self.gateway.shards_of_rules(), |shard| {
+        in_each(self.gateway.admin().shards_of_rules(), |shard| {
             self.define_in(shard, &call, &request, &definition)
         })
         .await

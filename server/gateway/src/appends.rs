@@ -55,7 +55,7 @@ impl Appends {
         }
         let insertions = Insertions::of(&append.submission.request);
         let account = (!insertions.is_empty()).then(|| Arc::clone(&call.pass.account));
-        let mut appended = wire::appended(self.gateway.append(call, append).await?);
+        let mut appended = wire::appended(self.submit(call, append).await?);
         if let Some(account) = account
             && let Some(Ok(first)) = appended.first.clone().map(Dot::try_from)
         {

@@ -147,7 +147,7 @@ impl Conflicts {
             let set = move |end| self.set_policy_in(shard, call, request, policy.clone(), end);
             in_turn::<Declaration, _, _>(shard, &message.category, set)
         };
-        let set = in_each(self.gateway.shards_of_rules(), set_in).await?;
+        let set = in_each(self.gateway.admin().shards_of_rules(), set_in).await?;
         await_spread(self.gateway.shards()).await;
         Ok(set)
     }
@@ -286,7 +286,7 @@ impl Conflicts {
             }
             let declaration = Declaration { category, version, policy };
             let append = v1::AppendRequest { session_token, ..end.declaring(&declaration) };
-            let appended = self.gateway.append_rule(shard, call, append).await?;
+            let appended = self.gateway.admin().append_rule(shard, call, append).await?;
             (response.dot, response.session_token) = (appended.first, appended.session_token);
         }
         Ok(response)
@@ -329,13 +329,13 @@ impl Lists {
         conflicts.gateway.check_session(&all.session).await.map_err(refusal_status)?;
         if let Some(after) = &mut all.after {
             for shard in shards.of_target(&all.target) {
-                conflicts.gateway.resume(shard, after).await.map_err(not_read)?;
+                conflicts.gateway.reads().resume(shard, after).await.map_err(not_read)?;
                 // Events that arrive during the wait must be compared too.
                 if after.context.last_stamps().any(|last| last.origin.shard == shard.id()) {
                     let token =
                         SessionToken { context: after.context.of_shard(shard.id()) }.encode();
                     conflicts.gateway.await_session(shard, token, deadline_ms).await?;
-                    conflicts.gateway.resume(shard, after).await.map_err(not_read)?;
+                    conflicts.gateway.reads().resume(shard, after).await.map_err(not_read)?;
                 }
             }
         }

@@ -98,7 +98,7 @@ impl Gateway {
             RegionName::new(&call.region)
                 .map_err(|error| invalid("region", &error.to_string(), 0, 0))?
         };
-        let pass = self.pass_of_node(Caller::Region(from.clone()), &call.user);
+        let pass = self.access().pass_of_node(Caller::Region(from.clone()), &call.user);
         let via = format!("{},{from}", call.via);
         self.ask(&region, pass, Call { region: String::new(), via, ..call }, way).await
     }
@@ -150,7 +150,7 @@ impl Gateway {
         within: Duration,
     ) -> Result<Bytes, Status> {
         let call = Call { method: method.to_owned(), message: message.into(), ..Call::default() };
-        self.ask(region, self.own_pass(), call, self.way_to(region, within)).await
+        self.ask(region, self.access().own_pass(), call, self.way_to(region, within)).await
     }
 
     /// Returns the shard whose leader passes a call on, and answers it.

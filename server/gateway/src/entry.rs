@@ -58,7 +58,7 @@ impl Gateway {
             if is_linearizable {
                 self.await_acknowledged(None).await?;
             }
-            self.renew(&mut call.pass).map_err(refusal_status)?;
+            self.access().renew(&mut call.pass).map_err(refusal_status)?;
             let mut pass = Arc::clone(&call.pass);
             let held = pass.account.take(CALL_BYTES)?;
             let answer = work(self.clone(), call).await;
@@ -121,7 +121,7 @@ impl Gateway {
 
     /// Refuses to go on if the caller's permissions have changed.
     pub fn check_unchanged(&self, pass: &mut Arc<Pass>) -> Result<(), Status> {
-        if self.renew(pass).map_err(refusal_status)? {
+        if self.access().renew(pass).map_err(refusal_status)? {
             return Err(refusal_status(Refusal::no_leader(
                 "the permissions of the user have changed; call again",
             )));
@@ -150,7 +150,7 @@ impl Gateway {
         let mut has_changed = false;
         let checked = answers.map(move |answer| {
             let _as_long_as_it_answers = &quotas;
-            has_changed |= gateway.renew(&mut pass).map_err(refusal_status)?;
+            has_changed |= gateway.access().renew(&mut pass).map_err(refusal_status)?;
             if has_changed {
                 Err(Status::unavailable("the permissions of the user have changed; call again"))
             } else {

@@ -40,9 +40,9 @@ impl Gateway {
     pub fn pass_in(&self, extensions: &Extensions) -> Arc<Pass> {
         let unknown = || {
             if self.settings().access.is_some() {
-                self.pass_of_user(":nobody")
+                self.access().pass_of_user(":nobody")
             } else {
-                self.own_pass()
+                self.access().own_pass()
             }
         };
         extensions.get().cloned().unwrap_or_else(unknown)

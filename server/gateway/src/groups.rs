@@ -398,7 +398,11 @@ impl Groups {
                 let token = SessionToken { context: cursor.context.given() }.encode();
                 self.gateway.await_session(shard, token, 0).await?;
                 let held = state.frontier();
-                self.gateway.resume(shard, &mut cursor).await.map_err(crate::reads::not_read)?;
+                self.gateway
+                    .reads()
+                    .resume(shard, &mut cursor)
+                    .await
+                    .map_err(crate::reads::not_read)?;
                 Ok(cursor.context.meet(&held))
             }
         }
@@ -439,7 +443,7 @@ impl Groups {
             seen: held,
             ..attempt.of(vec![Event { metadata, ..record.event(name) }]).into()
         };
-        match self.gateway.append(call.clone().to(shard), append).await {
+        match self.gateway.appends().submit(call.clone().to(shard), append).await {
             Ok(appended) => {
                 // The home may have written it, and the caller's next call may come without a session. The change is
                 // made even if this wait fails.

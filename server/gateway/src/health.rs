@@ -23,7 +23,7 @@ impl Gateway {
         self.why_no_handshake()
             .or_else(|| self.shards().iter().find_map(|shard| self.why_not_healthy(shard)))
             .or_else(|| self.why_removed())
-            .or_else(|| self.why_no_users())
+            .or_else(|| self.access().why_no_users())
     }
 
     /// Describes the certificate that ends first, if it has expired or soon will.

@@ -4,8 +4,9 @@
 //! not know which node leads, which shard a stream is in, or which region is its home.
 //!
 //! The calls are grouped by what users do: [`Appends`], [`Reads`], [`Groups`], [`Aggregates`], [`Conflicts`], [`Admin`] and
-//! [`Backups`]. Each takes a [`Call`] and a message of `anabranch.v1`, because nodes and regions pass calls on in that form.
-//! [`entry`] has the checks that come before any of them.
+//! [`Backups`]. A user's call takes a [`Call`] and a message of `anabranch.v1`, because nodes and regions pass calls on in that form.
+//! [`Access`] and [`entry`] have the checks that come before any of them. [`Gateway`] itself has what all groups share: the parts
+//! of the node, sessions, and the routes to leaders and other regions.
 //!
 //! A [`Refusal`] means that nothing was written. An append that may have been written is never called
 //! refused ([`AppendError`]).
@@ -37,7 +38,7 @@ mod shards;
 pub mod topics;
 pub mod wire;
 
-pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password};
+pub use access::{Access, AccessSettings, Credentials, Pass, Taken, Usage, check_password};
 pub use admin::Admin;
 pub use admin::backup::Backups;
 pub use advertised::{Addresses, Advertised};
@@ -206,6 +207,10 @@ impl Gateway {
     pub fn admin(&self) -> Admin {
         Admin { gateway: self.clone() }
     }
+    /// Returns the calls that find out who calls, and what the caller may do.
+    pub fn access(&self) -> Access {
+        Access { gateway: self.clone() }
+    }
     /// Returns the calls that copy the log.
     pub fn backups(&self) -> Backups {
         Backups { gateway: self.clone() }
@@ -218,6 +223,10 @@ impl Gateway {
     /// The shards of the region.
     pub(crate) fn shards(&self) -> &Shards {
         &self.inner.shards
+    }
+    /// The shard that holds users and roles.
+    pub(crate) fn shard_of_access(&self) -> &Shard {
+        self.shards().first()
     }
     /// Limits and bounds.
     pub fn settings(&self) -> &Settings {
@@ -276,7 +285,9 @@ impl Gateway {
         let gateway = self.clone();
         let admit = move |from: SocketAddr| {
             let account = gateway.admission().account(Caller::Address(from.ip()));
-            account.connection().map(|held| Box::new((held, gateway.connected(from))) as Kept)
+            account.connection().map(|held| {
+                Box::new((held, gateway.access().gateway.access().connected(from))) as Kept
+            })
         };
         let secured = self.tls().map_or(Secured::No, secure);
         secured.apply(connections(listener, whose, self.settings().connections_max, admit))

@@ -83,7 +83,7 @@ impl Reads {
         let frames = self.read(call, request, None).await?.map(move |frame| {
             let mut frame = frame?;
             runs::expand(&mut frame, order)?;
-            gateway.count_read(events_in(&frame));
+            gateway.reads().count_read(events_in(&frame));
             Ok(frame)
         });
         Ok(frames.boxed())
@@ -165,7 +165,7 @@ impl Reads {
         spec: Spec,
         extras: &Extras,
     ) -> Result<Reading, Status> {
-        let reading = self.gateway.read(pass, spec).await.map_err(not_read)?;
+        let reading = self.open(pass, spec).await.map_err(not_read)?;
         Ok(if extras.without_losers { reading.without_losers(&self.gateway) } else { reading })
     }
 

@@ -95,7 +95,7 @@ impl Gateway {
         // An old session must not make its appends depend on the archive, or on old files that may be damaged.
         let mut replaced = compared.unwrap_or_default();
         if let Some(lost) = replaced.pop() {
-            return Err(self.refuse_replaced(shard, lost).await);
+            return Err(self.reads().refuse_replaced(shard, lost).await);
         }
         if is_held {
             self.inner.compared.add(last);

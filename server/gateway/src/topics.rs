@@ -186,7 +186,7 @@ pub struct Session {
 impl Session {
     /// Begins the session of a client that has not logged in.
     pub fn new(kafka: Arc<Topics>, remote: Remote) -> Self {
-        let pass = kafka.gateway().pass_of_user(":nobody");
+        let pass = kafka.gateway().access().pass_of_user(":nobody");
         let (client, new_member, outcomes, fetches, aliases, ahead) = Default::default();
         Self { kafka, remote, pass, client, new_member, outcomes, fetches, aliases, ahead }
     }

@@ -125,7 +125,7 @@ impl<T: Numbered> Many<T> {
                 Some(answer) = self.working.next() => return Some(Ok(answer)),
                 asked = next(&mut self.asked), if takes => match asked {
                     Ok(Some(asked)) => {
-                        if let Err(over) = self.api.gateway.renew(&mut self.pass) {
+                        if let Err(over) = self.api.gateway.access().renew(&mut self.pass) {
                             self.asked = None;
                             let over = refusal_status(over);
                             let over = if self.retry.is_some() { in_doubt(over) } else { over };

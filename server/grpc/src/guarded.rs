@@ -79,7 +79,7 @@ where
                     return Ok(status.into_http());
                 }
                 // The node may have applied a change of the permissions meanwhile.
-                if let Err(refusal) = gateway.renew(&mut pass) {
+                if let Err(refusal) = gateway.access().renew(&mut pass) {
                     return Ok(refusal_status(refusal).into_http());
                 }
             }
@@ -117,7 +117,8 @@ async fn log_in(gateway: &Gateway, request: &mut Request<Body>) -> Result<Arc<Pa
     let header = request.headers_mut().remove(AUTHORIZATION);
     let remote = Remote::of(request.extensions());
     let from = remote.address;
-    let pass = gateway.log_in(Credentials::of_request(header.as_ref(), remote), from).await?;
+    let pass =
+        gateway.access().log_in(Credentials::of_request(header.as_ref(), remote), from).await?;
     let headers = request.headers_mut();
     if !pass.is_of_node {
         for of_nodes in [FORWARDED, HOPS, ON_BEHALF] {
@@ -125,7 +126,9 @@ async fn log_in(gateway: &Gateway, request: &mut Request<Body>) -> Result<Arc<Pa
         }
     }
     let for_user = |user: &HeaderValue| {
-        gateway.pass_of_node(Caller::Address(from.ip()), &String::from_utf8_lossy(user.as_bytes()))
+        gateway
+            .access()
+            .pass_of_node(Caller::Address(from.ip()), &String::from_utf8_lossy(user.as_bytes()))
     };
     Ok(headers.get(ON_BEHALF).map_or(pass, for_user))
 }

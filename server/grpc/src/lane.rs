@@ -72,10 +72,11 @@ impl<'a> Lane<'a> {
         let (mut wire, authorization) = Wire::accept(connection).await?;
         let header = HeaderValue::from_maybe_shared(authorization).map_err(io::Error::other)?;
         let header = Some(&header).filter(|header| !header.is_empty());
-        let pass = api.gateway.identify(Credentials::of_request(header, &remote), address).await;
+        let pass =
+            api.gateway.access().identify(Credentials::of_request(header, &remote), address).await;
         let pass = pass.map_err(io::Error::other)?;
         // A lane only saves work. It must not take the connection that another client needs.
-        if pass.limits_connections() || !api.gateway.has_spare_connections(address) {
+        if pass.limits_connections() || !api.gateway.access().has_spare_connections(address) {
             return Err(io::Error::other("connections are scarce"));
         }
         wire.greet();
@@ -107,7 +108,7 @@ impl<'a> Lane<'a> {
 
     fn take(&mut self, head: Head, message: Bytes, is_open: bool) {
         let api = self.api;
-        let is_taken = is_open && api.gateway.renew(&mut self.pass).is_ok();
+        let is_taken = is_open && api.gateway.access().renew(&mut self.pass).is_ok();
         let call = Call::new(Arc::clone(&self.pass), wire::duration(head.within_ms.into()));
         let work = match head.kind {
             PING => return self.wire.put(head.frame(&())),

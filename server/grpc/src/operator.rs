@@ -153,7 +153,7 @@ impl Operator {
     fn enter<T>(&self, request: &Request<T>) -> Result<(Gateway, Call), Status> {
         let gateway = self.gateway()?;
         let from = Remote::of(request.extensions()).address;
-        let pass = gateway.pass_of_node(Caller::Address(from.ip()), "");
+        let pass = gateway.access().pass_of_node(Caller::Address(from.ip()), "");
         Ok((gateway, Call::new(pass, within(request.metadata()))))
     }
 

@@ -89,7 +89,7 @@ service! {
             let gateway = self.gateway.clone();
             Ok(respond(frames.map(move |frame| {
                 let frame = frame?;
-                gateway.count_read(events_in(&frame));
+                gateway.reads().count_read(events_in(&frame));
                 runs::encode(&frame, order)
             })))
         }

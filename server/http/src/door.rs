@@ -89,7 +89,7 @@ async fn serve(
     let remote = Remote::of(&head.extensions).clone();
     let credentials = Credentials::of_request(headers.get(AUTHORIZATION), &remote);
     let has_token = matches!(credentials, Credentials::Token(_));
-    let pass = gateway.log_in(credentials, remote.address).await;
+    let pass = gateway.access().log_in(credentials, remote.address).await;
     let pass = pass.map_err(|refusal| Failure::of_log_in(refusal_status(refusal), has_token))?;
     gateway.check_member().map_err(refusal_status)?;
     check_headers(&headers, &head.method)?;

@@ -241,6 +241,7 @@ impl Peer {
         gateway.check_member().inspect_err(|refusal| self.session.warn(&refusal.to_string()))?;
         if !matches!(self.sasl, Sasl::Done) {
             self.session.pass = gateway
+                .access()
                 .log_in(
                     Credentials::of_request(None, &self.session.remote),
                     self.session.remote.address,
@@ -248,7 +249,7 @@ impl Peer {
                 .await?;
             self.sasl = Sasl::Done;
         }
-        gateway.renew(&mut self.session.pass).map(drop)
+        gateway.access().renew(&mut self.session.pass).map(drop)
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) async fn authenticate(
             .find_map(|pair| pair.strip_prefix("auth=Bearer "))
             .map(|token| Credentials::Token(token.to_owned())),
         Sasl::Scram(scram) => {
-            if let Some(exchange) = session.gateway().challenge(scram, message) {
+            if let Some(exchange) = session.gateway().access().challenge(scram, message) {
                 out.fault(0, None)
                     .bytes(exchange.challenge().as_bytes())
                     .since(1, |out| out.i64(0));
@@ -76,8 +76,10 @@ pub(super) async fn authenticate(
         }
     };
     let gateway = session.kafka.gateway();
-    let pass =
-        gateway.log_in(credentials.unwrap_or(Credentials::None), session.remote.address).await;
+    let pass = gateway
+        .access()
+        .log_in(credentials.unwrap_or(Credentials::None), session.remote.address)
+        .await;
     match gateway.check_member().and(pass) {
         Ok(pass) => {
             session.pass = pass;
@@ -89,7 +91,7 @@ pub(super) async fn authenticate(
             *sasl = Sasl::Failed(refusal);
         }
         // These causes last, and no later answer has room for words. Clients log them, and retry after this code.
-        Err(refusal) if gateway.is_isolated() || gateway.why_no_users().is_some() => {
+        Err(refusal) if gateway.is_isolated() || gateway.access().why_no_users().is_some() => {
             out.fault(0, Some(&Fault::new(Code::LeaderNotAvailable, &refusal))).bytes(&[]);
             *sasl = Sasl::Failed(refusal);
         }

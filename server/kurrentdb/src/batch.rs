@@ -246,7 +246,7 @@ impl Batches {
                 Ok(())
             };
         }
-        self.door.gateway().renew(&mut self.call.pass).map_err(refused)?;
+        self.door.gateway().access().renew(&mut self.call.pass).map_err(refused)?;
         self.open += 1;
         match self.lines.get_mut(&batch.check.stream) {
             Some(line) => line.push_back(batch),

@@ -427,12 +427,12 @@ impl Reading {
                         continue;
                     }
                     stored.write(&event, *uuids, out);
-                    door.gateway().count_read(1);
+                    door.gateway().reads().count_read(1);
                 }
                 Due::Event(event) if door.streams.is_deleted(&event) => self.is_short = true,
                 Due::Event(event) => {
                     out.push(&response(Content::Event(self.show.event(*event).await?)));
-                    door.gateway().count_read(1);
+                    door.gateway().reads().count_read(1);
                 }
                 Due::Ready(content) => out.push(&response(*content)),
                 Due::Failed(status) => return Err(status),

@@ -47,7 +47,7 @@ impl StreamsService for KurrentDb {
             })?;
             checks.push(check);
         }
-        self.gateway().renew(&mut call.pass).map_err(refused)?;
+        self.gateway().access().renew(&mut call.pass).map_err(refused)?;
         answer(
             self.streams.append_events(&call, gathered.events, checks).await,
             |wrong| match wrong[0].actual {

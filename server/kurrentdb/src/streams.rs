@@ -46,7 +46,7 @@ impl Streams for KurrentDb {
                 return Err(too_large(&self.gateway().settings().limits));
             }
         }
-        self.gateway().renew(&mut call.pass).map_err(refused)?;
+        self.gateway().access().renew(&mut call.pass).map_err(refused)?;
         let mut response = Response::new(
             match self.streams.append_events(&call, gathered.events, vec![check]).await {
                 Ok(written) => {

@@ -61,7 +61,7 @@ impl Running {
     ) -> anyhow::Result<usize> {
         let gateway = self.node.as_ref().and_then(Node::gateway).context("the node has stopped")?;
         let firing = async move {
-            let early = gateway.fire_early(within, stream.as_deref()).await;
+            let early = gateway.appends().fire_early(within, stream.as_deref()).await;
             early.map_err(|why| anyhow::anyhow!("timers cannot fire now: {why}"))
         };
         self.runtime().spawn(firing).await?

@@ -29,7 +29,7 @@ impl Visitor {
     /// Refuses unless the visitor can log in now.
     pub(super) async fn check(&self) -> Result<Arc<Pass>, Refusal> {
         let credentials = Credentials::of_request(self.authorization.as_ref(), &self.remote);
-        self.gateway.log_in(credentials, self.remote.address).await
+        self.gateway.access().log_in(credentials, self.remote.address).await
     }
 
     /// Returns the services as this visitor may use them.

@@ -93,17 +93,17 @@ impl AfterRestore {
         let changes = Vec::from_iter(self.changes.iter().map(Change::event));
         let Self { hold_timers, lacks_choice, .. } = self;
         if hold_timers || lacks_choice || !changes.is_empty() {
-            gateway.begin_restore();
+            gateway.admin().begin_restore();
         }
         async move {
-            let is_held = hold_timers || (lacks_choice && gateway.may_have_timers().await);
-            gateway.append_after_restore(is_held.then_some(hold), changes).await;
+            let is_held = hold_timers || (lacks_choice && gateway.admin().may_have_timers().await);
+            gateway.admin().append_after_restore(is_held.then_some(hold), changes).await;
             let remove =
                 move || disk.remove(Path::new(FILE)).and_then(|()| disk.sync_dir(Path::new("")));
             if let Err(error) = blocking(remove).await {
                 tracing::warn!(%error, "{FILE} cannot be removed, so the next start repeats its changes");
             }
-            gateway.end_restore();
+            gateway.admin().end_restore();
         }
     }
 }

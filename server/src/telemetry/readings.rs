@@ -150,9 +150,9 @@ impl Collector for Readings {
         page.admission_bytes(admission.held());
         page.admission_refused(admission.refused());
         page.access_enabled(gateway.settings().access.is_some());
-        page.access_refused(gateway.access_refused());
-        page.access_time_left(gateway.time_left_for_users());
-        page.quotas(&gateway.quotas());
+        page.access_refused(gateway.access().access_refused());
+        page.access_time_left(gateway.access().time_left_for_users());
+        page.quotas(&gateway.access().quotas());
         if let Some(backup) = shards.first().map(|first| first.state().backup().clone()) {
             let since_ms = backup.until_ms.or(backup.started_ms);
             let age_ms = since_ms.map_or(0, |since| self.0.clock.unix_ms().saturating_sub(since));
@@ -258,7 +258,7 @@ impl Readings {
         page.group_failing(
             groups.iter().map(|(name, group)| (name.clone(), group.failing().count() as u64)),
         );
-        let mut workers = self.0.gateway.reported_workers().unwrap_or_default();
+        let mut workers = self.0.gateway.groups().reported_workers().unwrap_or_default();
         workers.dedup_by(|one, other| (one.kind, &one.name) == (other.kind, &other.name));
         workers.truncate(if shard.id() == ShardId(0) { GROUPS_SHOWN } else { 0 });
         page.workers(&workers);

@@ -16,10 +16,11 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Pass;
 use super::audit::Outcome;
+use crate::Access;
 use crate::groups::dispatch::refused_failures;
-use crate::{Append, AppendError, Call, Failed, Gateway};
+use crate::{Append, AppendError, Call, Failed};
 
-impl Gateway {
+impl Access {
     /// Refuses an append that the caller may not make. Records the changes in it, and returns their words.
     pub(crate) async fn permit(
         &self,
@@ -53,11 +54,11 @@ impl Gateway {
         let mut actions = Vec::new();
         for event in request.events.iter().filter(|event| event.is_of_the_store()) {
             check_own(shard, event)?;
-            if self.settings().access.is_none() {
+            if self.gateway.settings().access.is_none() {
                 continue;
             }
             if groups::name_in(&event.stream).is_some() {
-                self.await_seen(append, deadline).await?;
+                self.gateway.appends().await_seen(append, deadline).await?;
             }
             let Need { rules, audit } =
                 shard.state().region(|region| Need::of(region.groups(), event))?;
@@ -99,7 +100,7 @@ impl Gateway {
         call: &Call,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        let users = self.shard_of_access();
+        let users = self.gateway.shard_of_access();
         if shard.id() == users.id() || call.pass.version().is_none() {
             return Ok(());
         }
@@ -121,7 +122,8 @@ impl Gateway {
             return Ok(());
         }
         let is_ready = shard.raft().leadership().borrow().ready;
-        let newest = self.shard_of_access().state().region(|region| region.access().version());
+        let newest =
+            self.gateway.shard_of_access().state().region(|region| region.access().version());
         let is_old = !is_ready
             || call.checked_by_version.is_some_and(|version| version < newest)
             || self.renew(&mut Arc::clone(&call.pass))?;

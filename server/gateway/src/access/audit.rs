@@ -17,7 +17,8 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::Pass;
-use crate::{Call, Failed, Gateway};
+use crate::Access;
+use crate::{Call, Failed};
 
 /// Time in which a node earns the right to write one more record that has waited.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
@@ -105,7 +106,7 @@ impl Audit {
     }
 }
 
-impl Gateway {
+impl Access {
     /// Returns the numbers of refused log-ins and of denied calls since the start.
     pub fn access_refused(&self) -> [(&'static str, u64); 2] {
         let Audit { not_logged_in, denied, .. } = &*self.door().audit;
@@ -123,7 +124,7 @@ impl Gateway {
         action: &str,
         change: impl Future<Output = Result<T, tonic::Status>>,
     ) -> Result<T, tonic::Status> {
-        if self.settings().access.is_none() {
+        if self.gateway.settings().access.is_none() {
             return change.await;
         }
         tracing::info!(user = pass.name(), action, "an operator asks for a change");
@@ -143,18 +144,22 @@ impl Gateway {
     ) -> BoxFuture<'a, Result<(), Failed>> {
         let event = move |(Record { outcome, user, from, action }, times): &(Record, u64)| {
             Event {
-            stream: format!("{AUDIT}-{}", self.identity().region()),
+            stream: format!("{AUDIT}-{}", self.gateway.identity().region()),
             id: None,
             kind: outcome.kind().to_owned(),
             metadata: BTreeMap::new(),
-            payload: json!({ "user": user, "from": from, "node": self.identity().node().0, "action": action, "times": times }).to_string().into(),
+            payload: json!({ "user": user, "from": from, "node": self.gateway.identity().node().0, "action": action, "times": times }).to_string().into(),
         }
         };
         Box::pin(async move {
-            for some in records.chunks(self.settings().limits.append_events.min(WAITING_MAX)) {
+            for some in
+                records.chunks(self.gateway.settings().limits.append_events.min(WAITING_MAX))
+            {
                 let request = Request { producer: None, events: some.iter().map(event).collect() };
                 let submission = Submission::from(request);
-                self.append(Call::new(self.own_pass(), Some(within)).checked(), submission.into())
+                self.gateway
+                    .appends()
+                    .submit(Call::new(self.own_pass(), Some(within)).checked(), submission.into())
                     .await?;
             }
             Ok(())

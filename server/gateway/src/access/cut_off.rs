@@ -11,25 +11,25 @@ use anabranch_core::{Event, Refusal};
 use anabranch_shard::{DOUBTS_ITS_LOG_FOR, Shard};
 use tokio::time::{Instant, sleep};
 
-use crate::Gateway;
+use crate::Access;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Number of heartbeats within the limit.
 const HEARTBEATS: u32 = 8;
 
-impl Gateway {
+impl Access {
     /// Returns the time for which this node still serves users, if it hears nothing more. `None` if there is no limit.
     pub fn time_left_for_users(&self) -> Option<Duration> {
-        let limit = self.settings().access.as_ref()?.cut_off_limit;
-        let known = self.shard_of_access().state().region(Region::access_known_until)?;
+        let limit = self.gateway.settings().access.as_ref()?.cut_off_limit;
+        let known = self.gateway.shard_of_access().state().region(Region::access_known_until)?;
         Some(limit.saturating_sub(Duration::from_millis(
-            self.clock().unix_ms().saturating_sub(known.unix_ms()),
+            self.gateway.clock().unix_ms().saturating_sub(known.unix_ms()),
         )))
     }
 
     /// Returns the reason and the remedy if that time is over, or if a restore has yet to repeat revocations.
     pub fn why_no_users(&self) -> Option<String> {
-        if self.is_restoring() {
+        if self.gateway.admin().is_restoring() {
             return Some(
                 "this node was restored, and serves users once its region accepts appends"
                     .to_owned(),
@@ -38,7 +38,7 @@ impl Gateway {
         self.time_left_for_users()?.is_zero().then(|| format!(
             "this node of {} serves no users, because it has not heard from a majority of the regions within \
              access.cut-off-limit; restore the links, or raise the limit (docs/runbooks/last-region.md)",
-            self.identity().region()
+            self.gateway.identity().region()
         ))
     }
 
@@ -47,7 +47,7 @@ impl Gateway {
     }
 
     pub(super) async fn keep_in_touch(&self, limit: Duration) {
-        let shard = self.shard_of_access();
+        let shard = self.gateway.shard_of_access();
         let pause = limit / HEARTBEATS;
         let mut last: Option<Instant> = None;
         let mut said = Ok(());
@@ -57,7 +57,7 @@ impl Gateway {
             let is_due = self.time_left_for_users().is_some_and(is_due)
                 && last.is_none_or(|last| last.elapsed() >= pause);
             if is_due {
-                let stream = format!("{HEARTBEAT}-{}", self.identity().region());
+                let stream = format!("{HEARTBEAT}-{}", self.gateway.identity().region());
                 let event = Event {
                     stream,
                     id: None,

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use super::AccessSettings;
 use super::audit::{Outcome, Record};
 use super::pass::{Login, Pass};
-use crate::Gateway;
+use crate::Access;
 
 /// Lengths of a password, in bytes.
 const PASSWORD_BYTES_MIN: usize = 8;
@@ -120,7 +120,7 @@ pub fn check_password(password: &str) -> Result<(), Invalid> {
     ))
 }
 
-impl Gateway {
+impl Access {
     /// Returns the pass of the caller at `from`. While access control is off, every caller counts as a node.
     ///
     /// # Errors
@@ -143,7 +143,7 @@ impl Gateway {
         address: IpAddr,
     ) -> Result<Arc<Pass>, Refusal> {
         let as_node = || Ok(self.pass_of_node(Caller::Address(address), ""));
-        let Some(settings) = &self.settings().access else { return as_node() };
+        let Some(settings) = &self.gateway.settings().access else { return as_node() };
         let refuse = |why: &str| self.refuse(None, address, why);
         let login = match credentials {
             Credentials::None => {
@@ -152,7 +152,7 @@ impl Gateway {
                 ));
             }
             Credentials::Certificate(Certified::Region(region))
-                if region == *self.identity().region() =>
+                if region == *self.gateway.identity().region() =>
             {
                 return as_node();
             }
@@ -197,7 +197,7 @@ impl Gateway {
     /// The password is too short or too long.
     pub async fn hash_password(&self, password: String) -> Result<String, Invalid> {
         check_password(&password)?;
-        let salt = self.inner.seeds.next_u128().to_le_bytes();
+        let salt = self.gateway.inner.seeds.next_u128().to_le_bytes();
         let _hashing = self.door().secrets.hashing.acquire().await;
         Ok(blocking(move || password::hash(&password, salt)).await)
     }
@@ -220,9 +220,9 @@ impl Gateway {
 
     /// Begins a log-in by SCRAM with the client's first message. Returns `None` if that is malformed.
     pub fn challenge(&self, scram: Scram, message: &str) -> Option<Exchange> {
-        Exchange::begin(scram, message, self.seeds().next_u128(), |name| {
+        Exchange::begin(scram, message, self.gateway.seeds().next_u128(), |name| {
             // All nodes of the region show the same salt for an unknown name, and a stranger cannot compute it.
-            let life = self.shard_of_access().state().region(|region| region.born());
+            let life = self.gateway.shard_of_access().state().region(|region| region.born());
             let decoy = blake3::hash(format!("{life:?} {name}").as_bytes());
             (self.hash_of(name), *decoy.as_bytes().first_chunk().expect("a hash has 32 bytes"))
         })
@@ -234,7 +234,7 @@ impl Gateway {
         proven: Option<String>,
         from: IpAddr,
     ) -> Result<Login, Refusal> {
-        let account = self.admission().account(Caller::Address(from));
+        let account = self.gateway.admission().account(Caller::Address(from));
         let _turn = account.log_in().await;
         if proven.is_some() {
             return Ok(Login { name, password: proven, ..Login::default() });
@@ -244,7 +244,8 @@ impl Gateway {
     }
 
     fn hash_of(&self, name: &str) -> Option<String> {
-        self.shard_of_access()
+        self.gateway
+            .shard_of_access()
             .state()
             .region(|region| region.access().password(name).map(str::to_owned))
     }
@@ -273,7 +274,7 @@ impl Gateway {
         if let Some(matches) = known() {
             return Ok(matches);
         }
-        let account = self.admission().account(Caller::Address(from));
+        let account = self.gateway.admission().account(Caller::Address(from));
         let waiting = account.take(WAITING_BYTES)?;
         let turn = account.log_in().await;
         if let Some(matches) = known() {
@@ -310,9 +311,12 @@ impl Gateway {
         {
             return Ok(login.clone());
         }
-        let _waiting = self.admission().account(Caller::Address(from)).take(WAITING_BYTES)?;
+        let _waiting =
+            self.gateway.admission().account(Caller::Address(from)).take(WAITING_BYTES)?;
         let bearer =
-            match Box::pin(settings.tokens.verify(token, self.clock().unix_ms() / 1_000)).await {
+            match Box::pin(settings.tokens.verify(token, self.gateway.clock().unix_ms() / 1_000))
+                .await
+            {
                 Ok(bearer) => bearer,
                 Err(error) if error.is_temporary() => {
                     return Err(Refusal::no_leader(error.to_string()));
@@ -339,7 +343,7 @@ impl Gateway {
 
     /// Lets the client ask another node, if this one may not have heard of the user yet.
     fn unless_behind(&self, refusal: Refusal) -> Refusal {
-        let shard = self.shard_of_access();
+        let shard = self.gateway.shard_of_access();
         let is_guest = shard.state().region(|region| region.inactive()) == Some(Inactive::Guest);
         let catches_up = is_guest.then_some("the region has not joined yet, and catches up");
         match shard.why_not_healthy().or(catches_up) {

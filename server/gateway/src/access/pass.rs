@@ -11,7 +11,7 @@ use anabranch_core::planted::{self, Bug};
 
 use super::audit::{Audit, Outcome, Record};
 use super::quota::{Quota, Taken};
-use crate::Gateway;
+use crate::Access;
 
 /// User that has proved its name.
 #[derive(Clone, Default)]
@@ -174,10 +174,10 @@ impl Pass {
     }
 }
 
-impl Gateway {
+impl Access {
     /// Returns the pass for work of this region itself.
     pub fn own_pass(&self) -> Arc<Pass> {
-        self.pass_of_node(Caller::Region(self.identity().region().clone()), "")
+        self.pass_of_node(Caller::Region(self.gateway.identity().region().clone()), "")
     }
 
     /// Returns the pass for a call of a node or a region, which has proved to be one. `on_behalf` is from [`Pass::on_behalf`].
@@ -187,7 +187,7 @@ impl Gateway {
             let from = if let Caller::Address(address) = caller { Some(address) } else { None };
             let audit = Arc::clone(&self.door().audit);
             return Arc::new(Pass {
-                account: self.admission().account(caller),
+                account: self.gateway.admission().account(caller),
                 is_of_node: true,
                 from,
                 user: None,
@@ -204,8 +204,8 @@ impl Gateway {
     }
 
     pub(super) fn issue(&self, login: Login, from: Option<IpAddr>) -> Pass {
-        let account = self.admission().account(Caller::User(login.name.as_str().into()));
-        let user = self.shard_of_access().state().region(|region| {
+        let account = self.gateway.admission().account(Caller::User(login.name.as_str().into()));
+        let user = self.gateway.shard_of_access().state().region(|region| {
             let access = region.access();
             let roles = access.roles(&login.name, &login.claimed);
             let holders =
@@ -245,7 +245,8 @@ impl Gateway {
                 "the token has expired, or the password was changed; log in again",
             ));
         }
-        if self.shard_of_access().state().region(|region| region.access().version()) == old.version
+        if self.gateway.shard_of_access().state().region(|region| region.access().version())
+            == old.version
             || planted::is(Bug::PassNotRenewed)
         {
             return Ok(false);
@@ -257,6 +258,6 @@ impl Gateway {
     }
 
     pub(super) fn has_expired(&self, login: &Login) -> bool {
-        login.expires_ms.is_some_and(|end| end <= self.clock().unix_ms())
+        login.expires_ms.is_some_and(|end| end <= self.gateway.clock().unix_ms())
     }
 }

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Pass;
-use crate::{Call, Gateway, Shards};
+use crate::{Call, Shards};
 use streams::{StreamCount, begun_by};
 
 /// Time to wait before the next attempt, beyond the time that a rate needs to drain.
@@ -302,26 +302,26 @@ pub struct Usage {
     pub refused: u64,
 }
 
-impl Gateway {
+impl crate::Access {
     /// Notes a new connection, so that it counts for the users who log in over it. Keep the result until it closes.
     pub fn connected(&self, from: SocketAddr) -> Kept {
-        let gauges = Arc::clone(&self.door().gauges);
+        let gauges = Arc::clone(&self.gateway.access().door().gauges);
         gauges.connections.lock().entry(from).or_default();
         Box::new(Connection(gauges, from))
     }
 
     /// Returns true while an address, and all callers together, use at most half of the connections that they may have.
     pub fn has_spare_connections(&self, address: IpAddr) -> bool {
-        let open = self.door().gauges.connections.lock().len();
-        open <= self.settings().connections_max.min(connections_max()) / 2
-            && self.admission().account(Caller::Address(address)).has_spare_connections()
+        let open = self.gateway.access().door().gauges.connections.lock().len();
+        open <= self.gateway.settings().connections_max.min(connections_max()) / 2
+            && self.gateway.admission().account(Caller::Address(address)).has_spare_connections()
     }
 
     /// Returns the figures of the quotas.
     pub fn quotas(&self) -> Vec<Usage> {
         let usage = |(holder, setting): (&Holder, &Setting)| {
             let Setting::Quota(limit, most) = *setting else { return None };
-            let gauge = self.door().gauges.of(holder, limit);
+            let gauge = self.gateway.access().door().gauges.of(holder, limit);
             let level = gauge.level.lock();
             let used = level.total + if limit.is_rate() { 0 } else { level.taken as u64 };
             Some(Usage {
@@ -332,7 +332,8 @@ impl Gateway {
                 refused: level.refused,
             })
         };
-        self.shard_of_access()
+        self.gateway
+            .shard_of_access()
             .state()
             .region(|region| region.access().iter().filter_map(usage).take(SHOWN_MAX).collect())
     }

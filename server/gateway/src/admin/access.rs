@@ -42,21 +42,27 @@ impl Admin {
             if let Setting::Password(text) = &mut change.setting {
                 let password = std::mem::take(text);
                 if !change.removed {
-                    *text = self.gateway.hash_password(password).await.map_err(Failed::from)?;
+                    *text = self
+                        .gateway
+                        .access()
+                        .hash_password(password)
+                        .await
+                        .map_err(Failed::from)?;
                 }
             }
             events.push(change.event());
         }
         let append = Append { seen: seen.clone(), ..attempt.of(events).into() };
-        let confirmation = self.gateway.confirmation_of(&call, &append);
-        let session_token = match self.gateway.append(call, append).await {
+        let confirmation = self.gateway.appends().confirmation_of(&call, &append);
+        let session_token = match self.gateway.appends().submit(call, append).await {
             Ok(appended) => appended.token.encode(),
             Err(failed) if is_repeat(&failed.error) => {
                 let token = token_of(shard, Target::Stream(access::STREAM.to_owned()), seen).await;
                 if let Some(confirmation) = confirmation {
                     let written = sessions::session_token(token.clone())?.context;
                     let to = Destination::One(shard.id());
-                    let waited = self.gateway.await_in_force(confirmation, to, &written).await;
+                    let waited =
+                        self.gateway.appends().await_in_force(confirmation, to, &written).await;
                     waited.map_err(|why| wire::unconfirmed(why, None))?;
                 }
                 token
@@ -109,11 +115,11 @@ impl Admin {
         let wanted = required("wanted", wanted)?;
         let wanted = Rule::parse(&wanted.verb, &wanted.streams).map_err(Failed::from)?;
         self.gateway.await_session(self.gateway.shard_of_access(), session_token, 0).await?;
-        self.gateway.renew(&mut pass).map_err(refusal_status)?;
+        self.gateway.access().renew(&mut pass).map_err(refusal_status)?;
         if !user.is_empty() && user != pass.name() {
             pass.check(&Rule::ADMINISTER).map_err(refusal_status)?;
             check_name("user", &user).map_err(Failed::from)?;
-            pass = self.gateway.pass_of_user(&user);
+            pass = self.gateway.access().pass_of_user(&user);
         }
         let why = pass.explain(&wanted);
         Ok(if self.gateway.settings().access.is_some() {

@@ -8,7 +8,8 @@ use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, Request};
 use tokio::time::{Instant, sleep};
 
-use crate::{Call, Gateway};
+use crate::Admin;
+use crate::Call;
 
 const TRY_EVERY: Duration = Duration::from_millis(200);
 /// Longest search for a waiting timer in one shard, while users wait.
@@ -16,30 +17,30 @@ const SEARCH_WITHIN: Duration = Duration::from_secs(20);
 /// Most changes of access in one append.
 const CHANGES_AT_ONCE: usize = 100;
 
-impl Gateway {
+impl Admin {
     /// Stops serving users and firing timers until [`end_restore`](Self::end_restore).
     pub fn begin_restore(&self) {
-        self.inner.is_restoring.send_replace(true);
+        self.gateway.inner.is_restoring.send_replace(true);
     }
 
     pub fn end_restore(&self) {
-        self.inner.is_restoring.send_replace(false);
+        self.gateway.inner.is_restoring.send_replace(false);
     }
 
     pub(crate) fn is_restoring(&self) -> bool {
-        *self.inner.is_restoring.borrow()
+        *self.gateway.inner.is_restoring.borrow()
     }
 
     /// Waits for [`end_restore`](Self::end_restore). A new voter must wait too, because it knows nothing of the restore.
     pub async fn restored(&self) {
         // The sender lives as long as the gateway.
-        let _ = self.inner.is_restoring.subscribe().wait_for(|is| !is).await;
+        let _ = self.gateway.inner.is_restoring.subscribe().wait_for(|is| !is).await;
     }
 
     /// Returns false if no timer waits in any shard. Waits until this node, the only voter, has applied its logs.
     #[anabranch_base::boxed]
     pub async fn may_have_timers(&self) -> bool {
-        for shard in self.shards().iter() {
+        for shard in self.gateway.shards().iter() {
             let mut leadership = shard.raft().leadership();
             let is_ready = leadership.wait_for(|leadership| leadership.ready).await.is_ok();
             let deadline = Instant::now() + SEARCH_WITHIN;
@@ -55,8 +56,14 @@ impl Gateway {
     pub async fn append_after_restore(&self, hold: Option<Event>, changes: Vec<Event>) {
         for events in hold.as_slice().chunks(1).chain(changes.chunks(CHANGES_AT_ONCE)) {
             let submission = Submission::from(Request { producer: None, events: events.to_vec() });
-            while let Err(failed) =
-                self.append(Call::new(self.own_pass(), None), submission.clone().into()).await
+            while let Err(failed) = self
+                .gateway
+                .appends()
+                .submit(
+                    Call::new(self.gateway.access().own_pass(), None),
+                    submission.clone().into(),
+                )
+                .await
             {
                 tracing::debug!(error = %failed.error, "the restore is finished later");
                 sleep(TRY_EVERY).await;

@@ -76,7 +76,7 @@ impl Admin {
         if call.is_forwarded {
             return finalizing.await;
         }
-        self.gateway.audited(&call.pass, "finalize the upgrade", finalizing).await
+        self.gateway.access().audited(&call.pass, "finalize the upgrade", finalizing).await
     }
 
     /// Takes an operator's word that this node's clock is right.
@@ -94,7 +94,7 @@ impl Admin {
                 (self.gateway.identity().node().0, self.gateway.clock().unix_ms());
             Ok(v1::ConfirmClockResponse { node, unix_ms })
         };
-        self.gateway.audited(&call.pass, "confirm the clock", confirming).await
+        self.gateway.access().audited(&call.pass, "confirm the clock", confirming).await
     }
 
     /// Changes the voters of a shard, for a caller at the API's port.
@@ -112,6 +112,7 @@ impl Admin {
             return self.change_members(&call, request, false).await;
         }
         self.gateway
+            .access()
             .audited(&call.pass, &of_members(&request), self.change_members(&call, request, true))
             .await
     }
@@ -138,6 +139,7 @@ impl Admin {
         request: v1::ChangeMembershipRequest,
     ) -> Result<v1::ChangeMembershipResponse, Status> {
         self.gateway
+            .access()
             .audited(&call.pass, &of_members(&request), self.change_members(&call, request, false))
             .await
     }
@@ -150,6 +152,7 @@ impl Admin {
         request: v1::ChangeRegionRequest,
     ) -> Result<v1::ChangeRegionResponse, Status> {
         self.gateway
+            .access()
             .audited(&call.pass, &of_region(&request), self.change_region_here(&call, request))
             .await
     }
@@ -219,8 +222,9 @@ impl Admin {
             shard.state().region(|state| checks::before_change(state, &region, &goal))?;
         }
         let write = async |record: anabranch_core::Event| {
-            let call = Call::new(self.gateway.own_pass(), Some(within / 2)).checked().to(shard);
-            self.gateway.append(call, Submission::from(record).into()).await
+            let call =
+                Call::new(self.gateway.access().own_pass(), Some(within / 2)).checked().to(shard);
+            self.gateway.appends().submit(call, Submission::from(record).into()).await
         };
         let of = shard.clone();
         let holds = anabranch_base::env::blocking(move || of.shown_timer_holds()).await;
@@ -262,7 +266,7 @@ impl Admin {
         let message = request;
         let shard = self.gateway.shard_at(message.shard)?;
         let unfinished = |_| not_leader("this node has not finished its restore", None);
-        tokio::time::timeout_at(deadline, self.gateway.restored()).await.map_err(unfinished)?;
+        tokio::time::timeout_at(deadline, self.restored()).await.map_err(unfinished)?;
         let leadership = shard.raft().leadership().borrow().clone();
         match leadership.leader.map(|(_, node)| node.api_address) {
             _ if leadership.mine => change_here(shard, message, deadline).await,

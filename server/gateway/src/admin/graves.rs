@@ -13,7 +13,8 @@ use anabranch_core::{Event, Region, Request};
 use bytes::Bytes;
 use tokio::time::sleep;
 
-use crate::{Call, Gateway};
+use crate::Admin;
+use crate::Call;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Most subjects that wait at a time.
@@ -21,11 +22,11 @@ const WAITING_MAX: usize = 1_000;
 /// Longest time for one append.
 const APPEND_WITHIN: Duration = Duration::from_secs(5);
 
-impl Gateway {
+impl Admin {
     /// Runs until the keys cannot be read. Returns at once on a node without keys.
     #[anabranch_base::boxed]
     pub async fn record_graves(self) {
-        let state = self.shards().first().state();
+        let state = self.gateway.shards().first().state();
         let Some(keys) = state.keys() else { return };
         loop {
             let asked = Arc::clone(keys);
@@ -42,8 +43,8 @@ impl Gateway {
 
     /// Waits while the region catches up, because the events are most likely on their way then.
     async fn await_imports(&self) {
-        let watermark = || self.shards().first().state().region(Region::watermark);
-        let since_ms = self.clock().unix_ms();
+        let watermark = || self.gateway.shards().first().state().region(Region::watermark);
+        let since_ms = self.gateway.clock().unix_ms();
         loop {
             let before = watermark();
             sleep(LOOK_EVERY).await;
@@ -55,7 +56,7 @@ impl Gateway {
 
     async fn record(&self, subject: &str) -> Result<(), String> {
         let stream = [STREAM_PREFIX, subject].concat();
-        let state = self.shards().first().state();
+        let state = self.gateway.shards().first().state();
         if state.region(|region| region.inactive().is_some() || region.stream(&stream).is_some()) {
             return Ok(());
         }
@@ -64,8 +65,12 @@ impl Gateway {
         let expectations = vec![Expectation { stream, expected: Expected::NoStream }];
         let request = Request { producer: None, events: vec![event] };
         let submission = Submission { expectations, ..request.into() };
-        let call = Call::new(self.own_pass(), Some(APPEND_WITHIN)).checked();
-        self.append(call, submission.into()).await.map_err(|failed| failed.error.to_string())?;
+        let call = Call::new(self.gateway.access().own_pass(), Some(APPEND_WITHIN)).checked();
+        self.gateway
+            .appends()
+            .submit(call, submission.into())
+            .await
+            .map_err(|failed| failed.error.to_string())?;
         tracing::info!(subject, "recorded a forgotten subject whose event has not arrived");
         Ok(())
     }

@@ -11,13 +11,14 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
+use crate::Admin;
 use crate::appends::rights::pass;
-use crate::{Append, Call, Failed, Gateway, wire};
+use crate::{Append, Call, Failed, wire};
 
 /// Number of appends that are on their way at the same time.
 const AT_ONCE: usize = 64;
 
-impl Gateway {
+impl Admin {
     /// Hands everything to the region `to`, once this node holds what `token` covers. Returns a token that
     /// covers all that this region has written.
     pub(crate) async fn hand_over(
@@ -37,7 +38,7 @@ impl Gateway {
                     Refusal::NotNow(Invalid::new("region", "is not on standby", 0, 0)).into()
                 );
             }
-            let own = self.identity().region();
+            let own = self.gateway.identity().region();
             let appends = shard.state().region(|region| gifts(region, own, to));
             if appends.is_empty() {
                 let context = shard.state().frontier();
@@ -56,10 +57,12 @@ impl Gateway {
         // As after the last hop: a gift is this region's own, so it is never carried to another home.
         let call = Call {
             hops: crate::appends::carry::HOPS_MAX,
-            ..Call::new(self.own_pass(), Some(within)).checked().to(shard)
+            ..Call::new(self.gateway.access().own_pass(), Some(within)).checked().to(shard)
         };
-        let mut appending =
-            stream::iter(appends).map(|append| self.append(call.clone(), append)).buffered(AT_ONCE);
+        let group = self.gateway.appends();
+        let mut appending = stream::iter(appends)
+            .map(|append| group.submit(call.clone(), append))
+            .buffered(AT_ONCE);
         let mut written = Context::new();
         while let Some(appended) = appending.next().await {
             written.merge(&appended?.token.context);

@@ -35,7 +35,7 @@ impl Admin {
         call.check(&Verb::Declare.on(Streams::Category(category.clone())))?;
         let home = &region("home", &message.home)?;
         let session = (&message.session_token, message.deadline_ms);
-        self.change(self.gateway.shards_of_rules(), &call, session, |homes, _| {
+        self.change(self.shards_of_rules(), &call, session, |homes, _| {
             match homes.of_category(category) {
                 Some(known) if known.home.region == *home => (None, Some(known.home.clone())),
                 _ => {
@@ -59,7 +59,7 @@ impl Admin {
         let message = &request;
         let (of, stream, shards) = match message.what.clone() {
             Some(What::Category(name)) => {
-                (self.gateway.name("category", name)?, None, self.gateway.shards_of_rules())
+                (self.gateway.name("category", name)?, None, self.shards_of_rules())
             }
             Some(What::Stream(name)) => {
                 let stream = self.gateway.name("stream", name)?;
@@ -114,7 +114,7 @@ impl Admin {
                 .await?;
             shard.state().region(|region| check_together(region.homes(), category))?;
         }
-        self.change(self.gateway.shards_of_rules(), &call, session, |homes, is_first| {
+        self.change(self.shards_of_rules(), &call, session, |homes, is_first| {
             let asked = if is_first { message.epoch } else { 0 };
             let next = homes.next_epoch(category);
             // A category that never had a home here may have one that this region has not heard of.
@@ -248,7 +248,7 @@ impl Admin {
                 ..Default::default()
             };
             let v1::AppendResponse { first: dot, session_token, .. } =
-                self.gateway.append_rule(shard, call, append).await?;
+                self.append_rule(shard, call, append).await?;
             Ok(v1::ChangeHomeResponse { home, repeated: false, dot, session_token })
         })
         .await

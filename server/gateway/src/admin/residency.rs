@@ -102,7 +102,7 @@ impl Admin {
             waiving.await?;
         } else {
             let action = format!("go on without the payloads of {holder}");
-            self.gateway.audited(&call.pass, &action, waiving).await?;
+            self.gateway.access().audited(&call.pass, &action, waiving).await?;
         }
         // The session is not awaited: it may name the very events that wait.
         let session_token = request.session_token.clone();
@@ -123,7 +123,7 @@ impl Admin {
 
     async fn change_residency(&self, call: Call, seen: Context, rule: &Rule) -> Changed {
         let append = Append { seen, ..Submission::from(rule.event()).into() };
-        let appended = self.gateway.append(call, append).await?;
+        let appended = self.gateway.appends().submit(call, append).await?;
         Ok(v1::ResidencyChanged { session_token: appended.token.encode() })
     }
 

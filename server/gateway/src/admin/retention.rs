@@ -118,7 +118,8 @@ impl Admin {
     async fn change_retention(&self, call: Call, seen: Context, record: &Record) -> Changed {
         let appended = self
             .gateway
-            .append(call, Append { seen, ..Submission::from(record.event()).into() })
+            .appends()
+            .submit(call, Append { seen, ..Submission::from(record.event()).into() })
             .await?;
         let session_token = appended.token.encode();
         Ok(v1::RetentionChanged { session_token, has_max_idle: false })

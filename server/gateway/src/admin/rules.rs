@@ -8,9 +8,10 @@ use anabranch_shard::Shard;
 use bytes::Bytes;
 use tonic::Status;
 
+use crate::Admin;
 use crate::refusal::unknown;
 use crate::sessions::session_token;
-use crate::{Call, Gateway, in_some_shards};
+use crate::{Call, in_some_shards};
 
 /// Answer to a change of a rule.
 pub(crate) trait Changed {
@@ -55,10 +56,10 @@ pub(crate) async fn in_each<'a, T: Changed, F: Future<Output = Result<T, Status>
     Ok(answer)
 }
 
-impl Gateway {
+impl Admin {
     /// Returns the shards that get a copy of a rule.
     pub(crate) fn shards_of_rules(&self) -> Vec<&Shard> {
-        self.shards().of_rules().collect()
+        self.gateway.shards().of_rules().collect()
     }
 
     /// Appends a rule to one shard, for the caller.
@@ -68,6 +69,6 @@ impl Gateway {
         call: &Call,
         rule: v1::AppendRequest,
     ) -> Result<v1::AppendResponse, Status> {
-        Ok(self.appends().append(call.clone().to(shard), rule).await?)
+        Ok(self.gateway.appends().append(call.clone().to(shard), rule).await?)
     }
 }

@@ -185,7 +185,7 @@ impl Admin {
             .map(|why| format!("node {node} {why} (docs/manage-data/tiered-storage.md)"));
         let copies = shard.state().copies_problem();
         let certificate = self.gateway.certificate_problem();
-        let cut_off = self.gateway.why_no_users();
+        let cut_off = self.gateway.access().why_no_users();
         let trouble = shard.trouble();
         // The trouble of a leader names its clock already.
         let clock = shard

@@ -147,7 +147,7 @@ impl Aggregates {
         next: &Definition,
     ) -> Result<(), Status> {
         let mut first = None;
-        for shard in self.gateway.shards_of_rules() {
+        for shard in self.gateway.admin().shards_of_rules() {
             let (known, _) = self.known_definition(shard, request, &next.category).await?;
             if let Some(first) = first.get_or_insert_with(|| known.clone())
                 && first.version < next.version
@@ -224,7 +224,7 @@ impl Aggregates {
         }
         let session_token = request.session_token.clone();
         let append = v1::AppendRequest { session_token, ..end.declaring(definition) };
-        let appended = self.gateway.append_rule(shard, call, append).await?;
+        let appended = self.gateway.admin().append_rule(shard, call, append).await?;
         (response.dot, response.session_token) = (appended.first, appended.session_token);
         Ok(response)
     }
@@ -243,7 +243,7 @@ impl Aggregates {
             }
             self.gateway
                 .appends()
-                .append(Call::new(self.gateway.own_pass(), None).to(shard), append)
+                .append(Call::new(self.gateway.access().own_pass(), None).to(shard), append)
                 .await?;
         }
         Ok(())

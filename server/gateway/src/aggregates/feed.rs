@@ -63,7 +63,7 @@ impl Aggregates {
             if self.rebuilds(&request.category).await? != rebuilds {
                 return Err(Status::unavailable("the aggregates are computed again; call again"));
             }
-            if self.gateway.renew(&mut pass).map_err(refusal_status)? {
+            if self.gateway.access().renew(&mut pass).map_err(refusal_status)? {
                 return Err(Status::unavailable(
                     "the permissions of the user have changed; call again",
                 ));

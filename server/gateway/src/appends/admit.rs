@@ -35,8 +35,9 @@ use super::retry::{Sent, take_recovered_ids};
 use super::rights::may_ask;
 use super::validate::check;
 use super::{subjects, timers};
+use crate::Appends;
 use crate::reads::reading::covering;
-use crate::{AppendError, Call, Failed, Gateway, seen_in};
+use crate::{AppendError, Call, Failed, seen_in};
 
 /// Bytes that an append counts as while it waits for other regions.
 const WAITING_BYTES: usize = 4 * 1024;
@@ -137,7 +138,7 @@ struct Admitted<'a> {
     span: Option<&'a Span>,
 }
 
-impl Gateway {
+impl Appends {
     /// Appends events: through this node if it leads their shard, else through the leader, or in the region
     /// that is the streams' home.
     ///
@@ -145,10 +146,10 @@ impl Gateway {
     /// # Errors
     /// [`Failed`]; [`AppendError`] tells whether something was written.
     #[anabranch_base::boxed]
-    pub async fn append(&self, call: Call, append: Append) -> Result<Appended, Failed> {
-        let span = self.traces().begin("append", append.trace);
+    pub async fn submit(&self, call: Call, append: Append) -> Result<Appended, Failed> {
+        let span = self.gateway.traces().begin("append", append.trace);
         let appending = async {
-            let to = destination(&append.submission, call.shard, self.shards().count())?;
+            let to = destination(&append.submission, call.shard, self.gateway.shards().count())?;
             let confirmation = self.confirmation_of(&call, &append);
             let appended = match to {
                 Destination::One(shard) => self.admit(shard, call, append, span.as_ref()).await?,
@@ -180,12 +181,12 @@ impl Gateway {
         span: Option<&Span>,
     ) -> Result<Appended, Failed> {
         let began = Instant::now();
-        let within = call.within.unwrap_or(self.settings().append_within);
+        let within = call.within.unwrap_or(self.gateway.settings().append_within);
         let mut first = self.admit(ShardId(0), call.clone(), append.clone(), span).await?;
         append.submission.expectations.clear();
         // So each copy is stamped after the original.
         append.seen.merge(&first.token.context);
-        for shard in self.shards().of_rules().skip(1).map(Shard::id) {
+        for shard in self.gateway.shards().of_rules().skip(1).map(Shard::id) {
             let call =
                 Call { within: Some(within.saturating_sub(began.elapsed())), ..call.clone() };
             let copy = self.admit(shard, call, append.clone(), span).await.map_err(|failed| {
@@ -204,7 +205,7 @@ impl Gateway {
         span: Option<&Span>,
     ) -> Result<Appended, Failed> {
         let began = Instant::now();
-        let settings = self.settings();
+        let settings = self.gateway.settings();
         let limits = &settings.limits;
         let deadline = began + with_margin(call.within.unwrap_or(settings.append_within));
         if !call.is_checked {
@@ -214,12 +215,12 @@ impl Gateway {
         let held = call.pass.account.take(checked.weight)?;
         keep_trace(&mut append, limits);
         append.trace = span.map(Span::as_parent).or(append.trace);
-        let shard = self.shards().get(shard)?;
+        let shard = self.gateway.shards().get(shard)?;
         check_regions(shard, append.regions)?;
         let audited = if call.is_checked {
             Vec::new()
         } else {
-            self.permit(shard, &call, &append, deadline).await?
+            self.gateway.access().permit(shard, &call, &append, deadline).await?
         };
         let (is_leader, leader) = {
             let watch = shard.raft().leadership();
@@ -232,7 +233,7 @@ impl Gateway {
                 let as_leader = async {
                     let _in_flight = call
                         .charge(
-                            self.shards(),
+                            self.gateway.shards(),
                             shard,
                             &append.submission.request.events,
                             checked.bytes,
@@ -244,7 +245,7 @@ impl Gateway {
                 as_leader.await
             }
             Some(leader) if !call.is_forwarded => {
-                Box::pin(self.append_there(shard, &leader, append, &call, deadline)).await
+                Box::pin(self.gateway.append_there(shard, &leader, append, &call, deadline)).await
             }
             Some(leader) => Err(Refusal::NotLeader { leader }.into()),
             None => {
@@ -253,17 +254,17 @@ impl Gateway {
         };
         if let Err(failed) = &mut result {
             if let AppendError::Refused(Refusal::NotLeader { leader }) = &mut *failed.error
-                && let Some(advertised) = self.for_clients(shard, leader)
+                && let Some(advertised) = self.gateway.for_clients(shard, leader)
             {
                 *leader = advertised;
             }
             audited.iter().for_each(|action| {
-                self.note_failure(&call.pass, action, &failed.error.to_string())
+                self.gateway.access().note_failure(&call.pass, action, &failed.error.to_string())
             });
         }
         result.map_err(|failed| Failed {
             // The leader that was asked may have been replaced since.
-            leader: failed.leader.or_else(|| self.leader_of(shard)),
+            leader: failed.leader.or_else(|| self.gateway.leader_of(shard)),
             error: failed.error,
         })
     }
@@ -349,13 +350,17 @@ impl Gateway {
     ) -> Result<(), Failed> {
         if let Some(condition) = &mut append.submission.condition {
             append.seen.merge(
-                &Box::pin(super::condition::needed_by(self, shard, condition, deadline)).await?,
+                &Box::pin(super::condition::needed_by(&self.gateway, shard, condition, deadline))
+                    .await?,
             );
         }
         self.await_seen(append, deadline).await?;
         check_holders(shard, append)?;
         self.check_schemas(shard, account, &mut append.submission).await?;
-        self.check_receipts(shard, account, &append.submission.request.events).await?;
+        self.gateway
+            .groups()
+            .check_receipts(shard, account, &append.submission.request.events)
+            .await?;
         self.decide_topics(shard, append, deadline).await?;
         super::marks::mark(shard, &mut append.submission.request.events).await?;
         timers::cancel_with_deletions(shard, account, &mut append.submission.request.events).await;
@@ -371,20 +376,20 @@ impl Gateway {
         append: &Append,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        let is_held = self.shards().hold(&append.seen);
-        self.check_session(&append.seen).await?;
+        let is_held = self.gateway.shards().hold(&append.seen);
+        self.gateway.check_session(&append.seen).await?;
         if is_held || planted::is(Bug::AppendSessionIgnored) {
             return Ok(());
         }
         let began = Instant::now();
         // The other half is for the append.
         let left = deadline.saturating_duration_since(began) / 2;
-        let until = began + self.session_wait(append.seen_within).min(left);
-        for shard in self.shards().iter() {
+        let until = began + self.gateway.session_wait(append.seen_within).min(left);
+        for shard in self.gateway.shards().iter() {
             let held = shard.await_context(&seen_in(&append.seen, shard)?, until).await;
             held.map_err(|missing| Refusal::NotCaughtUp { missing, waited: began.elapsed() })?;
         }
-        self.check_session(&append.seen).await
+        self.gateway.check_session(&append.seen).await
     }
 
     async fn sequence_here(
@@ -413,9 +418,9 @@ impl Gateway {
         }
         let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
         let sent = Sent::of(shard, &submission, plain);
-        self.await_users(shard, call, deadline).await?;
+        self.gateway.access().await_users(shard, call, deadline).await?;
         // After all waits: the caller chooses how long some of them take.
-        self.check_current(shard, call)?;
+        self.gateway.access().check_current(shard, call)?;
         let streams = streams_of(&submission.request.events);
         let queued = Instant::now();
         let left = deadline.saturating_duration_since(queued);
@@ -423,7 +428,7 @@ impl Gateway {
         let for_regions = left.saturating_sub(left / 10);
         let for_regions = regions_within.map_or(for_regions, |asked| asked.min(for_regions));
         submission.grow_older(began.elapsed());
-        let leader = self.leader_of(shard).unwrap_or_default();
+        let leader = self.gateway.leader_of(shard).unwrap_or_default();
         let describe = |mut appended: shard::Appended, streams| {
             appended.token.context.merge(&seen);
             described(appended, streams, leader)

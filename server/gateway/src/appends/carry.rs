@@ -31,6 +31,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::residency::check_receiver;
+use crate::Appends;
 use crate::{Append, AppendError, Appended, Call, Failed, Gateway, WeakGateway, wire};
 
 #[cfg(doc)]
@@ -70,7 +71,7 @@ fn unreachable(stream: &str, home: &Home, own: &RegionName, why: impl Display) -
     Refusal::HomeUnreachable { stream, home: home.clone(), region: own.clone(), why }
 }
 
-impl Gateway {
+impl Appends {
     /// Appends in the home of `stream`, through the session that this node has with it because it leads
     /// `shard`. The append was carried to `hops` regions before. It is written after everything that this
     /// region holds, as it would be here.
@@ -91,7 +92,7 @@ impl Gateway {
     ) -> Result<Appended, Failed> {
         let leg = Leg { to: &home.region, hops };
         let result = self.carry(shard, stream, home, append, leg, deadline).await;
-        self.carried().count_to(&home.region, result.is_ok());
+        self.gateway.carried().count_to(&home.region, result.is_ok());
         if let Err(error) = &result {
             tracing::debug!(home = %home.region, %error, "not appended at home");
         }
@@ -107,9 +108,9 @@ impl Gateway {
         Leg { to, hops }: Leg<'_>,
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
-        let own = self.identity().region();
+        let own = self.gateway.identity().region();
         check_receiver(shard, &append, &home.region)?;
-        let Some(gossip) = self.gossip() else {
+        let Some(gossip) = self.gateway.gossip() else {
             return Err(Refusal::no_leader("this node is starting").into());
         };
         let began = Instant::now();
@@ -119,14 +120,14 @@ impl Gateway {
         let question = CarriedAppend { hops: hops + 1, request: wire::append(append) }.encode();
         let answer = gossip.ask(to, shard.id(), question, within).await;
         let answer = answer.map_err(|error| of_ask(&error, stream, home, own, began.elapsed()))?;
-        let leader = self.leader_of(shard).unwrap_or_default();
+        let leader = self.gateway.leader_of(shard).unwrap_or_default();
         outcome(answer, stream, home, own, &leader, began.elapsed())
     }
 
     /// Returns what answers the appends and questions that other regions carry here. Once the gateway is
     /// gone, or stops, the answer is that it is not ready. Calls of the public API go to `answer_call`.
     pub fn answerer(&self, answer_call: AnswerCall) -> Arc<dyn Answer> {
-        Arc::new(Answerer { gateway: self.downgrade(), answer_call })
+        Arc::new(Answerer { gateway: self.gateway.downgrade(), answer_call })
     }
 
     /// Appends what another region carries here, like an append of this region's own clients.
@@ -141,7 +142,7 @@ impl Gateway {
         if hops > HOPS_MAX {
             return Err(too_far(hops).into());
         }
-        self.carried().count_from(from);
+        self.gateway.carried().count_from(from);
         tracing::trace!(%from, hops, events = request.events.len(), "carried here");
         if request
             .events
@@ -157,9 +158,9 @@ impl Gateway {
             .into());
         }
         // The region that the client has called has checked and recorded it.
-        let pass = self.pass_of_node(Caller::Region(from.clone()), "");
+        let pass = self.gateway.access().pass_of_node(Caller::Region(from.clone()), "");
         let call = Call { hops, ..Call::new(pass, Some(within)).checked().to(shard) };
-        let appended = self.append(call, wire::read_append(request)?).await?;
+        let appended = self.submit(call, wire::read_append(request)?).await?;
         Ok(wire::appended(appended))
     }
 }
@@ -232,7 +233,12 @@ impl Answer for Answerer {
                     return Err(NotReady);
                 }
                 (Ok(Carried::Append(append)), Ok(shard)) => {
-                    let appended = gateway.handle_carried(from, shard, append, within).await;
+                    let appended = gateway
+                        .appends()
+                        .gateway
+                        .appends()
+                        .handle_carried(from, shard, append, within)
+                        .await;
                     carried::appended(appended.map_err(Into::into))
                 }
                 (Ok(Carried::Call(call)), Ok(_)) => {
@@ -256,10 +262,10 @@ impl Answer for Answerer {
                     shard.state().region(|region| founders_as_answer(region.founders()))
                 }
                 (Ok(Carried::HandOver(token)), Ok(shard)) => carried::answered(
-                    gateway.hand_over(from, shard, token, within).await.map_err(Into::into),
+                    gateway.admin().hand_over(from, shard, token, within).await.map_err(Into::into),
                 ),
                 (Ok(Carried::Rights(asked)), Ok(shard)) => {
-                    let passed = gateway.handle_asked(from, shard, asked, within).await;
+                    let passed = gateway.appends().handle_asked(from, shard, asked, within).await;
                     carried::rights_passed(passed.map_err(Into::into))
                 }
             })

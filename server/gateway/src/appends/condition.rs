@@ -16,12 +16,13 @@ use anabranch_shard::{AppendError, Appended, Shard, ShardState};
 use anabranch_views::read::{Snapshot, first_failure, guarded_streams, is_surely_met};
 use tokio::time::{Instant, timeout_at};
 
+use crate::Appends;
 use crate::reads::reading::NotRead;
 use crate::{Call, Gateway};
 
 const TOO_SLOW: &str = "the condition was not checked before the deadline; nothing was written";
 
-impl Gateway {
+impl Appends {
     /// Does as [`Shard::append_here`], and checks the submission's condition.
     ///
     /// The cursor may have passed events that this node has not applied. These may have the numbers of lost events, so the
@@ -40,7 +41,7 @@ impl Gateway {
             let mut uncompared = Vec::new();
             if let Some(condition) = submission.condition.as_deref_mut() {
                 let applied = shard.state().frontier();
-                resume_condition(self, shard, condition, deadline).await?;
+                resume_condition(&self.gateway, shard, condition, deadline).await?;
                 uncompared = passed_beyond(shard, &condition.after, &applied);
             }
             let again = (!uncompared.is_empty()).then(|| Box::new(submission.clone()));
@@ -84,7 +85,7 @@ impl Gateway {
                 let failure = search.failure(condition).await?.map(Finding::Failure);
                 found = failure.or_else(|| guarded.clone().map(Finding::Guards)).map(Box::new);
                 submission.grow_older(began.elapsed());
-                self.check_current(shard, call)?;
+                self.gateway.access().check_current(shard, call)?;
             }
             match shard.append_searched(Some(deadline), submission, found).await {
                 Err(AppendError::Unsearched(again)) if Instant::now() < deadline => {
@@ -100,7 +101,7 @@ impl Gateway {
     fn is_abroad(&self, shard: &Shard, condition: &Condition) -> bool {
         shard.state().region(|region| {
             let home = region.homes().of(condition.within.name());
-            home.is_some_and(|home| home.region != *self.identity().region())
+            home.is_some_and(|home| home.region != *self.gateway.identity().region())
         })
     }
 }
@@ -132,7 +133,7 @@ async fn resume_condition(
     deadline: Instant,
 ) -> Result<(), Refusal> {
     let mut cursor = take_cursor(condition);
-    let resumed = timeout_at(deadline, gateway.resume(shard, &mut cursor)).await;
+    let resumed = timeout_at(deadline, gateway.reads().resume(shard, &mut cursor)).await;
     condition.after = cursor.context;
     resumed.map_err(|_| Refusal::no_leader(TOO_SLOW))?.map_err(|error| match error {
         NotRead::Refused(refusal) => refusal,

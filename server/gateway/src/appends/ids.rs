@@ -25,8 +25,9 @@ use tokio::time::Instant;
 
 use super::admit::streams_of;
 use super::retry::{Sent, unreadable};
+use crate::Appends;
+use crate::Call;
 use crate::reads::outcomes::outcomes;
-use crate::{Call, Gateway};
 
 /// An append whose stored events are being left out.
 struct Rest {
@@ -36,7 +37,7 @@ struct Rest {
     stored: Vec<PlacedEvent>,
 }
 
-impl Gateway {
+impl Appends {
     /// Appends those events that are not stored yet. The result has a revision for each of `streams`.
     pub(crate) async fn append_once(
         &self,
@@ -112,7 +113,7 @@ impl Gateway {
         let deliver = |event| Delivered { event, global_position: None };
         let stored = blocking(move || by_dots(state.store(), dots, deliver)).await;
         let stored = Vec::from_iter(stored.map_err(unreadable)?.into_values());
-        let found = outcomes(self.shards(), &stored, deadline).await;
+        let found = outcomes(self.gateway.shards(), &stored, deadline).await;
         let found = found.map_err(|error| AppendError::Unknown { reason: error.to_string() })?;
         if found.iter().flatten().all(|one| one.standing != Standing::Lost) {
             return Ok(());

@@ -11,7 +11,8 @@ use anabranch_core::shard::Destination;
 use tokio::time::{Instant, timeout_at};
 
 use super::admit::with_margin;
-use crate::{Append, Call, Gateway};
+use crate::Appends;
+use crate::{Append, Call};
 
 /// Longest wait, unless the caller gives one. The Rust client gives an attempt 3 s.
 const CONFIRMED_WITHIN: Duration = Duration::from_millis(2_500);
@@ -22,15 +23,16 @@ pub struct Confirmation {
     deadline: Instant,
 }
 
-impl Gateway {
+impl Appends {
     /// Returns what an append must wait for once it is written, if anything. Call it before.
     pub fn confirmation_of(&self, call: &Call, append: &Append) -> Option<Confirmation> {
         let events = &append.submission.request.events;
         if call.is_forwarded || call.hops > 0 || !events.iter().any(|one| one.is_of_the_store()) {
             return None;
         }
-        let reach = self.shard_of_access().state().region(|region| region.reach_of(events))?;
-        let within = with_margin(call.within.unwrap_or(self.settings().append_within));
+        let reach =
+            self.gateway.shard_of_access().state().region(|region| region.reach_of(events))?;
+        let within = with_margin(call.within.unwrap_or(self.gateway.settings().append_within));
         let wait = append.regions_within.unwrap_or(CONFIRMED_WITHIN).min(within);
         Some(Confirmation { reach, deadline: Instant::now() + wait })
     }
@@ -46,7 +48,7 @@ impl Gateway {
         to: Destination,
         written: &Context,
     ) -> Result<(), Unconfirmed> {
-        let shards = self.shards().iter();
+        let shards = self.gateway.shards().iter();
         for shard in
             shards.filter(|one| [Destination::Every, Destination::One(one.id())].contains(&to))
         {

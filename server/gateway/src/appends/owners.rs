@@ -16,7 +16,8 @@ use anabranch_views::read::revisions;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
-use crate::{AppendError, Call, Gateway};
+use crate::Appends;
+use crate::{AppendError, Call};
 
 /// Longest time for one attempt. The caller then gets a refusal that it can retry.
 const ATTEMPT: Duration = Duration::from_secs(2);
@@ -24,7 +25,7 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 const PRECEDENCE: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-impl Gateway {
+impl Appends {
     /// Waits until no other region can create `owned`. This node must lead the first shard.
     ///
     /// Returns the expectations for the append that creates it, or `None` once `exists` finds it.
@@ -38,7 +39,7 @@ impl Gateway {
         exists: &(dyn Fn(&Region) -> bool + Sync),
         deadline: Instant,
     ) -> Result<Option<Vec<Expectation>>, Refusal> {
-        let shard = self.shards().first();
+        let shard = self.gateway.shards().first();
         let deadline = deadline.min(Instant::now() + ATTEMPT);
         let mut candidate = Candidate::default();
         let mut rival_since = None;
@@ -89,18 +90,21 @@ impl Gateway {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<RegionName>, Refusal>> {
         Box::pin(async move {
-            let own = self.identity().region();
+            let own = self.gateway.identity().region();
             let mut others = shard.state().region(|region| region.members().to_vec());
             others.retain(|name| name != own);
-            let links = self.gossip().map(|gossip| gossip.links(shard.id())).unwrap_or_default();
+            let links =
+                self.gateway.gossip().map(|gossip| gossip.links(shard.id())).unwrap_or_default();
             if !others.is_empty() && !links.iter().any(|link| link.connected) {
                 return Ok(others);
             }
             let within = deadline.saturating_duration_since(Instant::now());
             // Only the leader hears the others' digests, so a node that no longer leads must not pass the claim on.
-            let call =
-                Call { is_forwarded: true, ..Call::new(self.own_pass(), Some(within)).checked() };
-            let appended = self.append(call, Submission::from(owned.claim(own)).into()).await;
+            let call = Call {
+                is_forwarded: true,
+                ..Call::new(self.gateway.access().own_pass(), Some(within)).checked()
+            };
+            let appended = self.submit(call, Submission::from(owned.claim(own)).into()).await;
             appended.map(|_| others).map_err(|failed| match *failed.error {
                 AppendError::Refused(refusal) => refusal,
                 // Only the claim is in doubt.
@@ -135,7 +139,7 @@ impl Gateway {
         };
         let is_new =
             |region: &Region| region.groups().named(name).is_err() && region.inactive().is_none();
-        (home == *self.identity().region() && shard.state().region(is_new))
+        (home == *self.gateway.identity().region() && shard.state().region(is_new))
             .then(|| (name.to_owned(), number))
     }
 }

@@ -26,7 +26,8 @@ use anabranch_shard::Shard;
 use tokio::time::Instant;
 
 use super::validate::check_name;
-use crate::{Append, AppendError, Call, Failed, Gateway};
+use crate::Appends;
+use crate::{Append, AppendError, Call, Failed};
 
 /// Largest number of regions that one append asks.
 const ASKED_MAX: usize = 2;
@@ -58,7 +59,7 @@ fn is_spend(append: &Append, counter: &Counter) -> bool {
     })
 }
 
-impl Gateway {
+impl Appends {
     /// Asks other regions for the rights that are missing, and adds to `asked` those that were asked.
     /// Returns true if some have come, so that the append is worth another try.
     pub(crate) async fn ask_for_rights(
@@ -70,7 +71,7 @@ impl Gateway {
         asked: &mut Vec<RegionName>,
         deadline: Instant,
     ) -> bool {
-        let Some(gossip) = self.gossip() else { return false };
+        let Some(gossip) = self.gateway.gossip() else { return false };
         if !is_spend(append, counter) || has_home(shard, &counter.stream) {
             return false;
         }
@@ -128,7 +129,7 @@ impl Gateway {
         within: Duration,
     ) -> Result<RightsPassed, Failed> {
         let deadline = Instant::now() + within;
-        let limits = &self.settings().limits;
+        let limits = &self.gateway.settings().limits;
         let stream = check_name("stream", asked.stream, limits)?;
         let field = check_name("field", asked.field, limits)?;
         if asked.wanted == 0 {
@@ -141,7 +142,7 @@ impl Gateway {
         if !may_move(shard, &counter).await {
             return Ok(RightsPassed::default());
         }
-        let own = self.identity().region();
+        let own = self.gateway.identity().region();
         let (mut held, all, debt) = shard.state().region(|region| {
             let rights = region.rights();
             let held_in = |region: &RegionName| rights.held(region, &counter);
@@ -156,8 +157,8 @@ impl Gateway {
             // The first rights that the other region gets may have to cover a debt.
             let amount = u64::try_from(all.min(debt + u128::from(amount))).unwrap_or(amount);
             let left = deadline.saturating_duration_since(Instant::now());
-            let call = Call::new(self.own_pass(), Some(left));
-            match self.append(call, pass(&counter, amount, from)).await {
+            let call = Call::new(self.gateway.access().own_pass(), Some(left));
+            match self.submit(call, pass(&counter, amount, from)).await {
                 Ok(appended) => {
                     let session_token = appended.token.encode();
                     return Ok(RightsPassed { amount, session_token });

@@ -17,7 +17,7 @@ use anabranch_views::schemas::Current;
 
 use super::timers::is_firing;
 use super::two_phases::is_commit;
-use crate::Gateway;
+use crate::Appends;
 
 fn category_of(event: &Event) -> &str {
     category(timer::target_of(&event.stream))
@@ -54,7 +54,7 @@ async fn strict_definitions(
     Ok(found)
 }
 
-impl Gateway {
+impl Appends {
     /// Returns the schemas of those of these categories that have one.
     ///
     /// # Errors
@@ -77,7 +77,7 @@ impl Gateway {
     }
 
     async fn schema(&self, shard: &Shard, category: &str) -> Result<Current, Refusal> {
-        let current = self.inner.schemas.of(&**shard.state(), category).await;
+        let current = self.gateway.inner.schemas.of(&**shard.state(), category).await;
         current.map_err(|error| {
             let why = anabranch_core::errors::causes(&error);
             Refusal::no_leader(format!("this node cannot read the schema of {category}: {why}"))
@@ -125,7 +125,7 @@ impl Gateway {
         }
         let events = events.to_vec();
         let origin = shard.state().region(|region| region.origin().cloned());
-        let now = Stamp::from_unix_ms(self.clock().unix_ms());
+        let now = Stamp::from_unix_ms(self.gateway.clock().unix_ms());
         account
             .append_work(move |awaited| {
                 for (nth, event) in events.iter().enumerate().take_while(|_| awaited.still()) {

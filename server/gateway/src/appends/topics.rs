@@ -10,9 +10,10 @@ use anabranch_shard::Shard;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::{Append, AppendError, Call, Gateway};
+use crate::Appends;
+use crate::{Append, AppendError, Call};
 
-impl Gateway {
+impl Appends {
     /// Converts the empty log topics that an append would be missing from.
     pub(crate) async fn decide_topics(
         &self,
@@ -55,7 +56,7 @@ impl Gateway {
     }
 
     async fn end_home(&self, category: &str, deadline: Instant) -> Option<Context> {
-        let epoch = self.shard_of_access().state().region(|region| {
+        let epoch = self.gateway.shard_of_access().state().region(|region| {
             region.stream(&kind::homed_for_topic(category).stream)?;
             Some(region.homes().next_epoch(category))
         })?;
@@ -71,9 +72,9 @@ impl Gateway {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Context, AppendError>> {
         let within = deadline.saturating_duration_since(Instant::now());
-        let call = Call::new(self.own_pass(), Some(within)).checked();
+        let call = Call::new(self.gateway.access().own_pass(), Some(within)).checked();
         Box::pin(async move {
-            let appended = self.append(call, submission.into()).await;
+            let appended = self.submit(call, submission.into()).await;
             appended.map(|appended| appended.token.context).map_err(|failed| *failed.error)
         })
     }

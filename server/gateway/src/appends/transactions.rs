@@ -44,7 +44,7 @@ impl Appends {
             self.gateway.shards().of_stream(events.first().map_or("", |event| &event.stream));
         let seen = self.gateway.await_session(shard, session_token, 0).await?;
         let prepare = Prepare { name, events, attempt, seen, regions };
-        let appended = self.gateway.prepare(shard, call, prepare).await?;
+        let appended = self.submit_prepare(shard, call, prepare).await?;
         Ok(v1::PrepareTransactionResponse {
             ticket: ticket_of(&appended.first),
             session_token: appended.token.encode(),
@@ -72,7 +72,7 @@ impl Appends {
         let shard = self.gateway.shards().get(ticket.origin.shard)?;
         let seen = self.gateway.await_session(shard, seen.encode(), 0).await?;
         let pass = Arc::clone(&call.pass);
-        Ok(match self.gateway.decide(shard, call, ticket, decision, seen).await? {
+        Ok(match self.submit_decision(shard, call, ticket, decision, seen).await? {
             Decided::Made(context) => {
                 v1::DecideTransactionResponse { session_token: SessionToken { context }.encode() }
             }

@@ -20,7 +20,8 @@ use bytes::Bytes;
 
 use super::subjects;
 use super::validate::{at_most, check, check_group};
-use crate::{Append, AppendError, Appended, Attempt, Call, Failed, Gateway, Pass, wire};
+use crate::Appends;
+use crate::{Append, AppendError, Appended, Attempt, Call, Failed, Pass, wire};
 
 /// Time after which this node is likely to hold a decision that was just made.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -57,12 +58,12 @@ pub enum Decided {
     Ask(RegionName),
 }
 
-impl Gateway {
+impl Appends {
     /// Checks events as their commit would, and stores them. The dot of the result names the transaction.
     ///
     /// # Errors
-    /// As [`append`](Self::append).
-    pub async fn prepare(
+    /// As [`submit`](Self::submit).
+    pub async fn submit_prepare(
         &self,
         shard: &Shard,
         call: Call,
@@ -82,9 +83,9 @@ impl Gateway {
         // After the home: a node that shows a change of the home also shows the attempts before it.
         let earlier =
             attempt.id.and_then(|id| names::region_of_attempt(&call.pass, shard, name, id));
-        let region = earlier.as_ref().or(home.as_ref()).unwrap_or(self.identity().region());
+        let region = earlier.as_ref().or(home.as_ref()).unwrap_or(self.gateway.identity().region());
         let stream = names::stream_for(&call.pass, shard, name, region).await?;
-        let limits = &self.settings().limits;
+        let limits = &self.gateway.settings().limits;
         check(&decided(stream.clone(), 0, COMMITTED, events.clone()).into(), limits)?;
         self.check_payloads(shard, &call.pass.account, &events).await?;
         // With these, the sequencer checks that its region may write all the streams.
@@ -102,15 +103,15 @@ impl Gateway {
         at_most("events", "bytes", limits.payload_bytes, payload.len())?;
         let prepare = Event { metadata, ..Event::bare(stream, PREPARED, payload) };
         let submission = Submission { expectations, ..attempt.of(vec![prepare]) };
-        self.append(call.checked(), Append { seen, regions, ..submission.into() }).await
+        self.submit(call.checked(), Append { seen, regions, ..submission.into() }).await
     }
 
     /// Ends a transaction whose prepare this node holds.
     ///
     /// # Errors
-    /// As [`append`](Self::append). [`Refusal::NotNow`] if the other decision was made before.
+    /// As [`submit`](Self::submit). [`Refusal::NotNow`] if the other decision was made before.
     /// [`AppendError::Forgotten`] if the transaction is purged.
-    pub async fn decide(
+    pub async fn submit_decision(
         &self,
         shard: &Shard,
         call: Call,
@@ -139,7 +140,7 @@ impl Gateway {
         };
         let heir = shard.state().region(|region| region.membership().heir(&writer).cloned());
         let decider = heir.unwrap_or(writer);
-        if decider != *self.identity().region() {
+        if decider != *self.gateway.identity().region() {
             return Ok(Decided::Ask(decider));
         }
         // Callers take a final refusal for the opposite decision.
@@ -203,7 +204,7 @@ impl Gateway {
             .into());
         }
         match self
-            .append(
+            .submit(
                 call.checked().to(shard),
                 Append { seen, ..decided(stream, prepare.revision, kind, events).into() },
             )

@@ -110,7 +110,7 @@ impl Groups {
             state.region(|region| named(region, &group).map(|group| group.settings().clone()))?;
         let turn = pass.account.step().await?;
         // The group or the permissions may have changed during the wait.
-        self.gateway.renew(&mut pass).map_err(refusal_status)?;
+        self.gateway.access().renew(&mut pass).map_err(refusal_status)?;
         let target = if settings.category.is_empty() {
             Target::All
         } else {
@@ -128,7 +128,7 @@ impl Groups {
             Filling { state, settings, pass: pass_of_fill, takes_stored, identifies, if_withheld };
         let Filled { deliveries, deleted, returned, withheld } =
             filling.of(receipts, std::mem::take(&mut answer.deliveries)).await?;
-        if self.gateway.renew(&mut pass).map_err(refusal_status)? {
+        if self.gateway.access().renew(&mut pass).map_err(refusal_status)? {
             return Err(refusal_status(Refusal::no_leader("the permissions have just changed")));
         }
         answer.deliveries = deliveries;
@@ -151,8 +151,7 @@ impl Groups {
             // They were deleted while they waited, or were parked.
             let call = Call::new(Arc::clone(&pass), Some(CLAIM_WITHIN));
             let mut seen = shard.state().frontier();
-            let settling =
-                self.gateway.settle(shard, &call, &group, deleted, Duration::ZERO, &mut seen);
+            let settling = self.settle_in(shard, &call, &group, deleted, Duration::ZERO, &mut seen);
             if let Err(failed) = settling.await {
                 tracing::debug!(group, error = %failed.error, "deleted events are acknowledged by a later fetch");
             }
@@ -174,7 +173,7 @@ impl Groups {
         {
             return Err(refusal_status(withheld.into()));
         }
-        self.gateway.count_read(answer.deliveries.len());
+        self.gateway.reads().count_read(answer.deliveries.len());
         // The revisions count what this region holds (ADR 0013).
         answer.session_token = token_of(shard, target, seen).await;
         Ok(answer)
@@ -188,7 +187,7 @@ impl Groups {
         request: v1::FetchRequest,
     ) -> Result<Claimed, Status> {
         let region = shard.state().region(|region| {
-            named(region, &request.group).map(|group| self.gateway.dispatcher_of(group))
+            named(region, &request.group).map(|group| self.dispatcher_of(group))
         })?;
         if region != *self.gateway.identity().region() {
             let answer =
@@ -243,7 +242,7 @@ impl Groups {
         let mut seen = self.enter_as_member(shard, pass, &group, session_token).await?;
         if !returned.is_empty() {
             let returned = read_receipts("returned", returned).map_err(Failed::from)?;
-            self.gateway.take_back(shard, &group, &request, &returned).map_err(refusal_status)?;
+            self.take_back(shard, &group, &request, &returned).map_err(refusal_status)?;
             return Ok(Claimed::default());
         }
         let known = shard.state().frontier();
@@ -251,17 +250,15 @@ impl Groups {
         if !request.held.is_empty() {
             // The leader itself settles what a member has held for too long.
             let held = request.held.iter().collect();
-            let forged = self.gateway.forged_receipts(shard, &pass.account, &group, held).await;
+            let forged = self.forged_receipts(shard, &pass.account, &group, held).await;
             let forged = forged.map_err(refusal_status)?;
             request.held.retain(|receipt| !forged.contains(&receipt.dot));
         }
         let taken = match seize {
-            None => self.gateway.claim(shard, &group, &request, until).await,
-            Some(dot) => self
-                .gateway
-                .seize(shard, &group, &request, &dot.try_into()?)
-                .await
-                .map(|one| vec![one]),
+            None => self.hand_out(shard, &group, &request, until).await,
+            Some(dot) => {
+                self.seize(shard, &group, &request, &dot.try_into()?).await.map(|one| vec![one])
+            }
         };
         let taken = taken.map_err(|error| match error {
             ClaimError::Refused(refusal) => refusal_status(refusal),

@@ -26,7 +26,8 @@ use anabranch_views::retention::GroupTidier;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use crate::{Append, AppendError, Call, Failed, Gateway};
+use crate::Groups;
+use crate::{Append, AppendError, Call, Failed};
 
 pub(crate) use failures::refused_failures;
 
@@ -82,11 +83,15 @@ struct Claim<'a> {
     running: Arc<Running>,
 }
 
-impl Gateway {
+impl Groups {
     /// Returns the region that hands out the events of a group to members that ask here.
     pub fn dispatcher_of(&self, group: &Group) -> RegionName {
-        if group.settings().is_regional { self.identity().region() } else { &group.home().region }
-            .clone()
+        if group.settings().is_regional {
+            self.gateway.identity().region()
+        } else {
+            &group.home().region
+        }
+        .clone()
     }
 
     /// Hands events to a member. Waits for the first one `until` then. This node must lead the region that
@@ -95,7 +100,7 @@ impl Gateway {
     /// # Errors
     /// [`ClaimError`].
     #[anabranch_base::boxed]
-    pub async fn claim(
+    pub async fn hand_out(
         &self,
         shard: &Shard,
         name: &str,
@@ -123,7 +128,7 @@ impl Gateway {
             if is_full && request.held.is_empty() {
                 return Err(Refusal::from(Why::Full.of(name, None)).into());
             }
-            if !taken.is_empty() || Instant::now() >= until || self.is_stopping() {
+            if !taken.is_empty() || Instant::now() >= until || self.gateway.is_stopping() {
                 return Ok(taken);
             }
             if is_end && !has_dropped {
@@ -137,7 +142,7 @@ impl Gateway {
         }
     }
 
-    /// Does as [`claim`](Self::claim), but returns one event that has failed or is out.
+    /// Does as [`hand_out`](Self::hand_out), but returns one event that has failed or is out.
     ///
     /// # Errors
     /// [`ClaimError`].
@@ -167,7 +172,7 @@ impl Gateway {
         }
     }
 
-    /// Frees events that [`claim`](Self::claim) has returned for this request, but that its member does not get.
+    /// Frees events that [`hand_out`](Self::hand_out) has returned for this request, but that its member does not get.
     ///
     /// # Errors
     /// This node does not hand out the events of the group.
@@ -178,8 +183,12 @@ impl Gateway {
         request: &Request,
         receipts: &[Receipt],
     ) -> Result<(), Refusal> {
-        let claim =
-            Claim { clock: self.clock(), shard, name, running: self.dispatch_for(shard, name)? };
+        let claim = Claim {
+            clock: self.gateway.clock(),
+            shard,
+            name,
+            running: self.dispatch_for(shard, name)?,
+        };
         claim.with(|dispatch, _, group| dispatch.take_back(group, request, receipts))
     }
 
@@ -189,8 +198,12 @@ impl Gateway {
         name: &'a str,
         request: &Request,
     ) -> Result<Claim<'a>, ClaimError> {
-        let claim =
-            Claim { clock: self.clock(), shard, name, running: self.dispatch_for(shard, name)? };
+        let claim = Claim {
+            clock: self.gateway.clock(),
+            shard,
+            name,
+            running: self.dispatch_for(shard, name)?,
+        };
         if !claim.with(|dispatch, now, group| dispatch.hear(now, group, request))? {
             return Err(Refusal::too_many(
                 format!("members of group {name}"),
@@ -205,7 +218,7 @@ impl Gateway {
         let now = Instant::now();
         shard.state().region(|region| {
             let (group, era) = era_of(shard, region, name)?;
-            let own = self.identity().region();
+            let own = self.gateway.identity().region();
             if self.dispatcher_of(group) != *own {
                 return Err(Refusal::NotHome {
                     stream: format!("group {name}"),
@@ -215,7 +228,8 @@ impl Gateway {
             if let Some(why) = region.inactive() {
                 return Err(Refusal::Inactive { region: own.clone(), why });
             }
-            let Dispatches { running, tidied } = &mut *self.inner.dispatches[&shard.id()].lock();
+            let Dispatches { running, tidied } =
+                &mut *self.gateway.inner.dispatches[&shard.id()].lock();
             if tidied.is_none_or(|tidied| tidied + IDLE <= now) {
                 // Events that are out must still time out, or an event that crashes its member is never parked.
                 running.retain(|name, (one, asked)| {
@@ -251,7 +265,7 @@ impl Gateway {
     /// # Errors
     /// As [`append`](Self::append). Some of the attempts may have ended all the same.
     #[anabranch_base::boxed]
-    pub async fn settle(
+    pub async fn settle_in(
         &self,
         shard: &Shard,
         call: &Call,
@@ -282,7 +296,9 @@ impl Gateway {
             let record = Record::Settled(batch.clone()).event(name);
             let record = Submission::from(retries.map_err(Refusal::from)?.put_into(record));
             match self
-                .append(call.clone().to(shard), Append { seen: seen.clone(), ..record.into() })
+                .gateway
+                .appends()
+                .submit(call.clone().to(shard), Append { seen: seen.clone(), ..record.into() })
                 .await
             {
                 Ok(appended) => seen.merge(&appended.token.context),

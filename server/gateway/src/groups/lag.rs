@@ -30,7 +30,7 @@ impl Groups {
         if group.settings().is_paused {
             return Ok(0);
         }
-        let here = self.gateway.dispatcher_of(&group);
+        let here = self.dispatcher_of(&group);
         let lag = pass.account.long_work(move |_| {
             Lag::of_writers(&*state, &group, LAG_STEPS, |writer| {
                 *group.decider(writer, &members) == here

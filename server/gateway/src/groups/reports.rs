@@ -7,7 +7,7 @@ use anabranch_core::Refusal;
 use anabranch_proto::v1::{ReportRequest, Worker};
 use tokio::time::Instant;
 
-use crate::Gateway;
+use crate::Groups;
 
 /// Time without a report after which a process counts as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ impl Reports {
     }
 }
 
-impl Gateway {
+impl Groups {
     /// Notes the report of a worker.
     ///
     /// # Errors
@@ -96,11 +96,11 @@ impl Gateway {
     }
 
     fn with_reports<T>(&self, work: impl FnOnce(&mut Reports) -> T) -> Result<T, Refusal> {
-        let leadership = self.shards().first().raft().leadership().borrow().clone();
+        let leadership = self.gateway.shards().first().raft().leadership().borrow().clone();
         if !leadership.mine {
             return Err(Refusal::no_leader("only the leader knows the workers"));
         }
-        let mut reports = self.inner.reports.lock();
+        let mut reports = self.gateway.inner.reports.lock();
         if reports.term != leadership.term {
             *reports = Reports { term: leadership.term, ..Reports::default() };
         }

@@ -111,7 +111,7 @@ impl Groups {
         let expectations = self.check_replace(&pass, &name, &event.stream).await?;
         pass.charge_records(1).map_err(refusal_status)?;
         let saving = self.save(call, seen, Submission { expectations, ..event.into() });
-        let appended = self.gateway.audited(&pass, &action, saving).await?;
+        let appended = self.gateway.access().audited(&pass, &action, saving).await?;
         Ok(SavepointResponse { cursor, session_token: appended.token.encode() })
     }
 
@@ -121,8 +121,11 @@ impl Groups {
         seen: Context,
         submission: Submission,
     ) -> Result<Appended, Status> {
-        let appended =
-            self.gateway.append(call.checked(), Append { seen, ..submission.into() }).await;
+        let appended = self
+            .gateway
+            .appends()
+            .submit(call.checked(), Append { seen, ..submission.into() })
+            .await;
         appended.map_err(|failed| match *failed.error {
             AppendError::Refused(Refusal::WrongRevision { .. }) => {
                 refusal_status(Refusal::too_many("savepoints of this name at once", RETRY_AFTER))
@@ -158,7 +161,8 @@ impl Groups {
             }
             (None, Some(author)) => {
                 author == pass.name()
-                    || self.gateway.pass_of_user(&author).permissions() == pass.permissions()
+                    || self.gateway.access().pass_of_user(&author).permissions()
+                        == pass.permissions()
             }
             (None, None) => true,
         };

@@ -74,7 +74,7 @@ impl Groups {
         let Some(step) = self.lacking(shard, name).await? else { return Ok(seen) };
         seen.merge(&shard.state().frontier());
         let append = Append { seen: seen.clone(), ..Submission::from(step.event).into() };
-        match self.gateway.append(call.clone().to(shard), append).await {
+        match self.gateway.appends().submit(call.clone().to(shard), append).await {
             Ok(appended) => {
                 let _ =
                     self.gateway.await_session(shard, appended.token.encode(), ARRIVAL_MS).await;

@@ -56,7 +56,7 @@ impl Groups {
         }
         match leader {
             Some(address) => drop(self.ask_keeper(&address, REPORT, report).await?),
-            None => self.gateway.take_report(report).map_err(refusal_status)?,
+            None => self.take_report(report).map_err(refusal_status)?,
         }
         Ok(v1::ReportResponse {})
     }
@@ -75,7 +75,7 @@ impl Groups {
                 decoded::<v1::ListWorkersResponse>(self.ask_keeper(&address, LIST, asked).await?)?
                     .workers
             }
-            None => self.gateway.reported_workers().map_err(refusal_status)?,
+            None => self.reported_workers().map_err(refusal_status)?,
         };
         let first = self.gateway.shards().first();
         first.state().region(|region| workers.retain(|worker| may_see(&pass, region, worker)));

@@ -121,7 +121,7 @@ impl Streams {
     /// since the record was made.
     pub async fn record(&self, call: Call, event: Event) -> Result<bool, Status> {
         let deadline = self.deadline(&call);
-        match self.gateway().append(call, Submission::from(event).into()).await {
+        match self.gateway().appends().submit(call, Submission::from(event).into()).await {
             Ok(appended) => {
                 self.await_written(&appended.token.context, deadline).await.map(|()| true)
             }

@@ -208,7 +208,8 @@ impl Streams {
             let within = Some(deadline.saturating_duration_since(Instant::now()));
             let failed = match self
                 .gateway()
-                .append(Call { within, ..call.clone() }, Append::from(submission))
+                .appends()
+                .submit(Call { within, ..call.clone() }, Append::from(submission))
                 .await
             {
                 Ok(appended) => {

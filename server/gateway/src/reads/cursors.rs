@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::reading::NotRead;
-use crate::Gateway;
+use crate::Reads;
 use crate::route::{Routed, Way};
 
 /// Way of the question whether another region holds replaced events. A caller waits for its answer.
@@ -36,11 +36,13 @@ pub async fn replaced_in(shard: &Shard, cursor: &Context) -> Result<Vec<WriteLos
     blocking(move || replaced(&*state, &cursor)).await
 }
 
-impl Gateway {
+impl Reads {
     /// Takes a cursor back before the replaced events that it has only passed. Refuses it if its reader was given one, or
     /// if it is of another installation.
     pub async fn resume(&self, shard: &Shard, cursor: &mut Cursor) -> Result<(), NotRead> {
-        self.check_installation("cursor", &cursor.context.given().of_shard(shard.id())).await?;
+        self.gateway
+            .check_installation("cursor", &cursor.context.given().of_shard(shard.id()))
+            .await?;
         for replaced in replaced_in(shard, &cursor.context).await? {
             if let Some(given) = replaced.within(&cursor.context.given()) {
                 return Err(self.refuse_replaced(shard, given).await.into());
@@ -68,12 +70,13 @@ impl Gateway {
     pub async fn is_only_branch(&self, shard: &Shard, origin: &Origin) -> bool {
         let state = shard.state();
         let others: Vec<RegionName> = state.region(|region| {
-            let others = region.writers().filter(|other| *other != self.identity().region());
+            let others =
+                region.writers().filter(|other| *other != self.gateway.identity().region());
             others.filter(|_| !region.has_ended(origin)).cloned().collect()
         });
         let call = &Heads::question(state, shard.id());
         let agreements = others.iter().map(|other| async move {
-            let answer = self.ask_region(shard, other, call, COMPARISON).await;
+            let answer = self.gateway.ask_region(shard, other, call, COMPARISON).await;
             let Ok(Routed::Answered(answer)) = answer else { return false };
             let Ok(theirs) = Heads::decode(answer) else { return false };
             !theirs.contradicted_by(state).await.contains(origin)

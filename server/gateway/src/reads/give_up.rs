@@ -66,7 +66,7 @@ impl Reads {
         let mut lost = Vec::new();
         for shard in self.gateway.shards().iter() {
             for gone in replaced_in(shard, session).await.map_err(|error| of_read(error.into()))? {
-                if missing || self.gateway.is_only_branch(shard, &gone.first.origin).await {
+                if missing || self.is_only_branch(shard, &gone.first.origin).await {
                     gone.remove_from(session);
                     lost.push(gone);
                 }
@@ -89,7 +89,7 @@ impl Reads {
             for gone in replaced.map_err(|error| of_read(error.into()))? {
                 let origin = gone.first.origin.clone();
                 if let Some(given) = gone.within(&cursor.context.given()) {
-                    if !missing && !self.gateway.is_only_branch(shard, &origin).await {
+                    if !missing && !self.is_only_branch(shard, &origin).await {
                         continue;
                     }
                     lost.push(given);

@@ -34,6 +34,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::gaps::GapWatch;
 use super::outcomes::{Settled, settled};
+use crate::Reads;
 use crate::{Gateway, Pass, Taken, seen_in};
 
 /// Reason why a caller gets no events.
@@ -68,19 +69,19 @@ pub struct Reading {
     _quotas: Vec<Taken>,
 }
 
-impl Gateway {
+impl Reads {
     /// Begins a read of the events that the caller may read. The read must end when [`renew`](Self::renew) finds a change.
     #[anabranch_base::boxed]
-    pub async fn read(&self, pass: &Pass, mut spec: Spec) -> Result<Reading, NotRead> {
+    pub async fn open(&self, pass: &Pass, mut spec: Spec) -> Result<Reading, NotRead> {
         pass.check_some(&Verb::Read.on(spec.target.streams()))?;
         spec.filter.reader = pass.permissions().cloned();
         let quotas = if spec.follow { pass.subscription()? } else { Vec::new() };
         // Positions of the global order count the events of all shards.
-        let shards = self.shards().of_target(match spec.order {
+        let shards = self.gateway.shards().of_target(match spec.order {
             ReadOrder::Regional => &spec.target,
             ReadOrder::Global => &Target::All,
         });
-        let state = Arc::clone(self.shards().first().state());
+        let state = Arc::clone(self.gateway.shards().first().state());
         // Runs are stored bytes, which may be encrypted.
         spec.runs &= state.keys().is_none();
         if let read::From::Cursor(cursor) = &mut spec.from {
@@ -93,13 +94,13 @@ impl Gateway {
             *cursor = cursor.moved_to(passed).with_given(given.clone(), given);
         }
         let (session, heartbeat) = (spec.session, spec.heartbeat);
-        self.check_session(&session).await?;
+        self.gateway.check_session(&session).await?;
         spec.session = seen_in_all(&session, &shards)?;
         let watch = GapWatch::of(&spec, &shards);
         let states: Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
-        let reader = Reader::open(states, spec, self.settings().reading.clone()).await?;
+        let reader = Reader::open(states, spec, self.gateway.settings().reading.clone()).await?;
         // Events that have arrived during the wait are compared too.
-        self.check_session(&session).await?;
+        self.gateway.check_session(&session).await?;
         let reader = reader.having_seen(&session).on_account(Arc::clone(&pass.account));
         Ok(Reading { reader, state, heartbeat, judge: None, held: None, watch, _quotas: quotas })
     }
@@ -107,7 +108,7 @@ impl Gateway {
     /// Counts events that are sent to a caller. A protocol may read more than it sends.
     pub fn count_read(&self, events: usize) {
         // The count is shown for the node.
-        self.shards().first().state().tally().read(events);
+        self.gateway.shards().first().state().tally().read(events);
     }
 }
 

@@ -172,7 +172,7 @@ impl Reads {
         is_left_out: impl Fn(&PlacedEvent) -> bool,
     ) -> Result<Option<String>, Status> {
         let cut = search.session.clone();
-        let mut reader = self.gateway.read(pass, search).await.map_err(not_read)?;
+        let mut reader = self.open(pass, search).await.map_err(not_read)?;
         let mut searched = 0;
         while let Some((frame, _)) = reader.next_frame().await.map_err(of_read)? {
             if let Content::Batch(events) = &frame.content {

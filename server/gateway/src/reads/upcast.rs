@@ -36,7 +36,8 @@ impl Reads {
         wanted: Option<Arc<Filter>>,
     ) -> Result<Vec<RecordedEvent>, Status> {
         let categories = events.iter().map(|event| category(&event.stream)).collect();
-        let schemas = self.gateway.schemas(shard, categories).await.map_err(refusal_status)?;
+        let schemas =
+            self.gateway.appends().schemas(shard, categories).await.map_err(refusal_status)?;
         if schemas.is_empty() && wanted.is_none() {
             return Ok(events);
         }

@@ -141,7 +141,8 @@ impl Session {
         let shape = state.region(|region| Shape::of(region, name));
         let (made, count) = (shape.topic.clone(), shape.partitions());
         if made.life == 0 && self.has_stream(name, move |one| !is_part(&made, one, count)).await {
-            let converted = gateway.convert_topic(&shape, Instant::now() + CONFIRMED_WITHIN).await;
+            let converted =
+                gateway.appends().convert_topic(&shape, Instant::now() + CONFIRMED_WITHIN).await;
             return Err(match converted {
                 Ok(_) | Err(AppendError::Refused(Refusal::WrongRevision { .. })) => exists(name),
                 Err(error) => Fault::new(Code::RequestTimedOut, error),
@@ -240,7 +241,7 @@ impl Session {
 
     /// Brings the permissions of a call up to date. The leader refuses every attempt that older ones have allowed.
     fn renew_pass(&self, call: &mut Call) -> Result<(), Fault> {
-        let renewed = self.gateway().renew(&mut call.pass);
+        let renewed = self.gateway().access().renew(&mut call.pass);
         let has_changed = renewed.map_err(|over| Fault::new(Code::RequestTimedOut, over))?;
         // The append checks the new permissions, unless the caller has done that.
         if has_changed && call.is_checked {
@@ -257,7 +258,7 @@ impl Session {
             self.renew_pass(&mut call)?;
             let Some(submission) = self.kafka.state().region(plan)? else { return Ok(()) };
             let append = Append { seen: self.kafka.state().frontier(), ..submission.into() };
-            let error = match self.gateway().append(call.clone(), append).await {
+            let error = match self.gateway().appends().submit(call.clone(), append).await {
                 Ok(appended) => {
                     // The change is made, even if this node is slow to show it.
                     let _ =

@@ -142,7 +142,10 @@ impl Session {
             {
                 return Err(Refusal::Tombstoned { stream: stream.clone() });
             }
-            gateway.check_payloads(gateway.shard_of_access(), &self.pass.account, &events).await?;
+            gateway
+                .appends()
+                .check_payloads(gateway.shard_of_access(), &self.pass.account, &events)
+                .await?;
             self.pass.check_streams(gateway.shards(), gateway.shard_of_access(), &events).await?;
             validate::check(&submission(None, events).into(), limits)?;
             Ok(())

@@ -110,7 +110,7 @@ impl Session {
         self.fetches += 1;
         let kafka = Arc::clone(&self.kafka);
         let fetched = loop {
-            kafka.gateway().renew(&mut self.pass)?;
+            kafka.gateway().access().renew(&mut self.pass)?;
             let mut wanted =
                 by_topic::map(asked.clone(), |topic, partition, (epoch, offset, bytes)| {
                     let partition = self.readable(self.topic_named(topic)?, partition)?;
@@ -135,7 +135,7 @@ impl Session {
             drop(turn);
             // The read may have waited, and found records from after a revocation.
             let has_jumped = |one: &Wanted| kafka.jumps(&one.partition) != one.jumps;
-            if kafka.gateway().renew(&mut self.pass)?
+            if kafka.gateway().access().renew(&mut self.pass)?
                 || by_topic::entries(&wanted).flatten().any(has_jumped)
             {
                 continue;
@@ -188,7 +188,7 @@ impl Session {
             let (held, content) = fetched?;
             let batches = match content {
                 Content::Records { batches, records, .. } => {
-                    kafka.gateway().count_read(records);
+                    kafka.gateway().reads().count_read(records);
                     batches
                 }
                 // Such a batch takes a consumer to the end, so that its lag is 0.

@@ -100,7 +100,7 @@ impl Topics {
         let mut offsets = group.offsets().clone();
         self.drop_void(&mut offsets);
         shown.lag_is_partial = self.has_epochs(&offsets) && self.rewind(&mut offsets).is_err();
-        let pass = self.gateway().own_pass();
+        let pass = self.gateway().access().own_pass();
         let mut waiting = Vec::new();
         for (topic, partitions) in offsets {
             for (partition, offset) in partitions {

@@ -130,7 +130,8 @@ impl Writer<'_> {
     pub(super) async fn append(&self, mut append: Append) -> Result<Written, AppendError> {
         append.regions = self.regions_for(&append);
         let within = Some(self.deadline.saturating_duration_since(Instant::now()));
-        let appended = self.gateway.append(Call { within, ..self.call.clone() }, append).await;
+        let appended =
+            self.gateway.appends().submit(Call { within, ..self.call.clone() }, append).await;
         let appended = appended.map_err(|failed| *failed.error)?;
         let Some((stream, last)) = appended.revisions.first() else {
             return Err(self.in_doubt("the answer names no revision".to_owned()));

@@ -67,8 +67,8 @@ impl Topics {
         let expected = length.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
         let mut append = submission(None, events);
         append.expectations.push(Expectation { stream: stream.clone(), expected });
-        let call = Call::new(self.gateway().own_pass(), Some(APPEND_WITHIN)).checked();
-        self.gateway().append(call, append.into()).await.map(drop).map_err(|failed| {
+        let call = Call::new(self.gateway().access().own_pass(), Some(APPEND_WITHIN)).checked();
+        self.gateway().appends().submit(call, append.into()).await.map(drop).map_err(|failed| {
             tracing::debug!(stream, error = %failed.error, "the Kafka client will ask again");
             AGAIN
         })

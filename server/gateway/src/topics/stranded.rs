@@ -84,7 +84,7 @@ pub(super) async fn keep_converting(kafka: Arc<Topics>) {
                 shape.topic.life == 0 && shape.streams().all(|one| region.stream(&one).is_none())
             }) {
                 let deadline = Instant::now() + CONVERT_WITHIN;
-                if let Err(error) = gateway.convert_topic(&shape, deadline).await {
+                if let Err(error) = gateway.appends().convert_topic(&shape, deadline).await {
                     tracing::debug!(topic, %error, "cannot make a category topic yet");
                 }
             } else if warned.insert(name.clone()) {

@@ -119,7 +119,7 @@ impl World {
         };
         let tls = ca.identity(&name, &[]).unwrap();
         let source = cluster.shards[node].source();
-        let answer = Some(cluster.apis[node].gateway.answerer(answer_call));
+        let answer = Some(cluster.apis[node].gateway.appends().answerer(answer_call));
         let served = BTreeMap::from([(SHARD, Served { source, answer })]);
         let gossip = Gossip::start(config, &tls.into(), environment, served).unwrap();
         cluster.gossip[node].send_replace(Some(gossip));
@@ -164,7 +164,8 @@ impl World {
         let gateway = &eu.apis[0].gateway;
         let append = wire::read_append(message).unwrap();
         let shard = &eu.shards[0];
-        let appended = gateway.append_in_region(shard, "bed-1", &home, append, hops, deadline);
+        let appends = gateway.appends();
+        let appended = appends.append_in_region(shard, "bed-1", &home, append, hops, deadline);
         Ok(wire::appended(appended.await?))
     }
 
@@ -219,10 +220,10 @@ async fn a_carried_append_is_refused_while_its_retry_could_be_written_elsewhere(
     let us = &world.regions[US];
     let (gateway, shard) = (&us.apis[us.leader()].gateway, &us.shards[us.leader()]);
     let append = async |hops, submission: Submission, seen| {
-        let pass = gateway.pass_of_node(Caller::Region(region("eu")), "");
+        let pass = gateway.access().pass_of_node(Caller::Region(region("eu")), "");
         let call = Call { hops, ..Call::new(pass, Some(SOON)).checked() };
         let append = Append { seen, ..submission.into() };
-        gateway.append(call, append).await.map_err(|failed| *failed.error)
+        gateway.appends().submit(call, append).await.map_err(|failed| *failed.error)
     };
     let now = || shard.state().frontier();
     let declared =
@@ -338,7 +339,7 @@ async fn an_interface_that_ends_is_not_ready() {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_answers_for_an_interface_does_not_keep_it() {
     let cluster = Cluster::start(1).await;
-    let answerer = cluster.apis[0].gateway.answerer(answer_call);
+    let answerer = cluster.apis[0].gateway.appends().answerer(answer_call);
     let eu = region("us");
     let asked = || answerer.answer(&eu, SHARD, Bytes::new(), SOON);
     assert!(asked().await.is_ok());

@@ -114,7 +114,7 @@ impl Hubs {
             tokio::spawn(
                 Member {
                     door: door.clone(),
-                    pass: door.gateway().own_pass(),
+                    pass: door.gateway().access().own_pass(),
                     account,
                     id: door.gateway().seeds().next_u64(),
                     hub: Arc::clone(&hub),

@@ -81,6 +81,7 @@ impl PersistentSubscriptions for KurrentDb {
         };
         let pass = Arc::clone(&call.pass);
         self.gateway()
+            .access()
             .audited(&pass, &format!("update group {name}"), self.change(call.checked(), event))
             .await
     }

@@ -38,7 +38,10 @@ impl Unsent {
         let kept = self.kept.lock().take();
         match kept.and_then(|kept| kept.withdraw().ok()) {
             Some((event, _)) => Ok(Some(event).filter(|event| !door.streams.is_deleted(event))),
-            None => door.event_at(&door.gateway().own_pass(), &self.stream, self.revision).await,
+            None => {
+                door.event_at(&door.gateway().access().own_pass(), &self.stream, self.revision)
+                    .await
+            }
         }
     }
 }

@@ -11,14 +11,15 @@ use anabranch_shard::Shard;
 use tokio::time::Instant;
 
 use super::Leg;
+use crate::Appends;
 use crate::appends::residency::check_receiver;
-use crate::{Append, AppendError, Appended, Failed, Gateway};
+use crate::{Append, AppendError, Appended, Failed};
 
 /// Longest silence of the third region. It is below the time-out of a session, so a region that is cut off from all
 /// refuses appends, and does not leave their outcome unknown.
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
 
-impl Gateway {
+impl Appends {
     /// Does as [`append_in_region`](Self::append_in_region), through a third region if need be.
     #[anabranch_base::boxed]
     pub(crate) async fn append_at_home(
@@ -45,7 +46,7 @@ impl Gateway {
                     | Refusal::ClockWrong { .. },
                 )) => append.submission.grow_older(began.elapsed()),
                 result => {
-                    self.carried().count_to(&home.region, result.is_ok());
+                    self.gateway.carried().count_to(&home.region, result.is_ok());
                     return Ok(result?);
                 }
             }
@@ -56,7 +57,8 @@ impl Gateway {
     /// Returns the regions to try, nearest first. There are none while `home` has a session.
     /// Its silence proves nothing: neighbours pass on only news, and an idle home has none.
     fn relays(&self, shard: &Shard, home: &RegionName) -> Vec<RegionName> {
-        let mut links = self.gossip().map(|gossip| gossip.links(shard.id())).unwrap_or_default();
+        let mut links =
+            self.gateway.gossip().map(|gossip| gossip.links(shard.id())).unwrap_or_default();
         if !links.iter().any(|link| link.region == *home && !link.connected) {
             return Vec::new();
         }
@@ -64,7 +66,7 @@ impl Gateway {
         shard.state().region(|region| {
             let members = region.membership();
             links.retain(|link| {
-                members.has(self.identity().region())
+                members.has(self.gateway.identity().region())
                     && members.has(&link.region)
                     && !members.is_standby(&link.region)
             });

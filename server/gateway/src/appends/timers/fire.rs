@@ -19,7 +19,8 @@ use anabranch_views::timers::{self, NotBuilt, Place, Timer};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{AppendError, Call, Gateway};
+use crate::Appends;
+use crate::{AppendError, Call};
 
 /// Most timers in one append, and the size after which it takes no more.
 const BATCH_TIMERS: usize = 250;
@@ -76,7 +77,7 @@ struct Sweep {
     holds: u64,
 }
 
-impl Gateway {
+impl Appends {
     /// Fires the timers of a shard while this node leads it. Never returns.
     #[anabranch_base::boxed]
     pub async fn fire_timers(self, shard: Shard) {
@@ -93,7 +94,7 @@ impl Gateway {
                     return std::future::pending().await;
                 }
                 if planted::is(Bug::OverdueTimersSkipped) {
-                    sweep.start.due_ms = self.clock().unix_ms();
+                    sweep.start.due_ms = self.gateway.clock().unix_ms();
                 }
             }
             let first_due_ms = summary.borrow_and_update().first_due_ms;
@@ -126,7 +127,7 @@ impl Gateway {
         stream: Option<&str>,
     ) -> Result<usize, String> {
         let mut fired = 0;
-        for shard in self.shards().iter() {
+        for shard in self.gateway.shards().iter() {
             fired += self.fire_early_in(shard, within, stream).await?;
         }
         Ok(fired)
@@ -142,7 +143,7 @@ impl Gateway {
             return Ok(0);
         }
         shard.timers().reached(shard.state().region(Region::position)).await;
-        let now_ms = self.clock().unix_ms();
+        let now_ms = self.gateway.clock().unix_ms();
         let until_ms = now_ms.saturating_add(within.as_millis().try_into().unwrap_or(u64::MAX));
         let mut sweep = Sweep::default();
         let mut fired = 0;
@@ -167,7 +168,7 @@ impl Gateway {
 
     /// Fails while timers must wait. Otherwise returns the number of the records of holds.
     async fn check_not_held(&self, shard: &Shard) -> Result<u64, String> {
-        if self.is_restoring() || !shard.awaited_since_start().is_empty() {
+        if self.gateway.admin().is_restoring() || !shard.awaited_since_start().is_empty() {
             return Err("the node has just started".to_owned());
         }
         let (mut records, mut holds) = shard.known_timer_holds();
@@ -258,13 +259,13 @@ impl Gateway {
     }
 
     async fn append_endings(&self, events: Vec<Event>, holds: u64) -> Result<(), Unfired> {
-        let call = Call::new(self.own_pass(), Some(APPEND_WITHIN)).checked();
+        let call = Call::new(self.gateway.access().own_pass(), Some(APPEND_WITHIN)).checked();
         // Another node has not checked this node's clock, and another region may not hold the payloads.
         let call = Call { is_forwarded: true, stays_in_region: true, ..call };
         let mut submission = Submission::from(Request { producer: None, events });
         let expected = holds.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
         submission.expectations.push(Expectation { stream: holds::STREAM.to_owned(), expected });
-        self.append(call, submission.into())
+        self.submit(call, submission.into())
             .await
             .map(drop)
             .map_err(|failed| (*failed.error).into())

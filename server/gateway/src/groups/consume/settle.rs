@@ -72,8 +72,7 @@ impl Groups {
         let settle = |(shard, settled, delay)| async move {
             let mut seen =
                 self.enter_as_member(shard, &call.pass, group, session_token.clone()).await?;
-            let too_late =
-                self.gateway.settle(shard, call, group, settled, delay, &mut seen).await?;
+            let too_late = self.settle_in(shard, call, group, settled, delay, &mut seen).await?;
             Ok::<_, Status>((too_late, seen))
         };
         let mut refused = Vec::new();

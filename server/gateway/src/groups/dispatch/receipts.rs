@@ -14,12 +14,12 @@ use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::groups::{Search, by_dots};
 
 use super::era_of;
-use crate::Gateway;
+use crate::Groups;
 
 /// Number of ranges of passed events from which only receipts with a lease count. Only a long backlog leaves that many.
 const RANGES_MAX: usize = 100_000;
 
-impl Gateway {
+impl Groups {
     /// Refuses an append that settles by a forged receipt. This node must lead.
     pub(crate) async fn check_receipts(
         &self,
@@ -49,7 +49,7 @@ impl Gateway {
         name: &str,
         mut receipts: Vec<&Receipt>,
     ) -> Result<BTreeSet<Dot>, Refusal> {
-        let running = self.inner.dispatches[&shard.id()].lock().running.get(name).cloned();
+        let running = self.gateway.inner.dispatches[&shard.id()].lock().running.get(name).cloned();
         let mut forged = BTreeSet::new();
         let mut unleased: Vec<Receipt> = shard.state().region(|region| {
             let (group, era) = match era_of(shard, region, name) {
@@ -63,7 +63,7 @@ impl Gateway {
             receipts.retain(|one| {
                 group.check(one).is_ok()
                     && group.decider(&one.dot.origin.region, region.membership())
-                        == self.identity().region()
+                        == self.gateway.identity().region()
             });
             let has_room = group.ranges() + receipts.len() <= RANGES_MAX;
             let refused =

@@ -66,7 +66,8 @@ impl Reads {
             }
         };
         let categories = categories.iter().map(String::as_str).collect();
-        let schemas = self.gateway.schemas(shard, categories).await.map_err(refusal_status)?;
+        let schemas =
+            self.gateway.appends().schemas(shard, categories).await.map_err(refusal_status)?;
         let mut found = BTreeSet::new();
         for schema in schemas.values() {
             for new in type_lists(wanted).flatten() {

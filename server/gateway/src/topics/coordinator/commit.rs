@@ -177,7 +177,7 @@ impl Coordinator {
                 let writer = Writer {
                     gateway,
                     searches: &self.searches,
-                    call: Call::new(gateway.own_pass(), Some(COPY_WITHIN)).checked(),
+                    call: Call::new(gateway.access().own_pass(), Some(COPY_WITHIN)).checked(),
                     deadline: Instant::now() + COPY_WITHIN,
                 };
                 let copied =

@@ -190,9 +190,9 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
         // The state was decided here, so a node that no longer leads must not pass it on.
         let call = Call {
             is_forwarded: true,
-            ..Call::new(along.pass.unwrap_or_else(|| gateway.own_pass()), None).checked()
+            ..Call::new(along.pass.unwrap_or_else(|| gateway.access().own_pass()), None).checked()
         };
-        gateway.append(call, submission.into()).await?;
+        gateway.appends().submit(call, submission.into()).await?;
         self.head = Some(head);
         self.stored = state;
         self.own_events += 1;
@@ -207,7 +207,8 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
             writers.any(|(writer, _)| region.stream(&stream_of(name, writer)).is_some())
         };
         let owned = Owned { stream: name.clone(), life: 0 };
-        let claimed = gateway.become_owner(&owned, &exists, Instant::now() + ANSWER_WITHIN).await;
+        let claimed =
+            gateway.appends().become_owner(&owned, &exists, Instant::now() + ANSWER_WITHIN).await;
         claimed.map_err(Failed::from)?.ok_or(Trouble::Elsewhere)
     }
 }

@@ -224,7 +224,7 @@ fn asking_region(gateway: &Gateway, question: &Question) -> Option<RegionName> {
 }
 
 fn pass_of(gateway: &Gateway, on_behalf: &str) -> Arc<Pass> {
-    gateway.pass_of_node(Caller::Region(gateway.identity().region().clone()), on_behalf)
+    gateway.access().pass_of_node(Caller::Region(gateway.identity().region().clone()), on_behalf)
 }
 
 fn is_on_standby(gateway: &Gateway) -> bool {
