@@ -1,5 +1,6 @@
 //! Law of groups: a consumer group settles each event once, skips none, and keeps each stream in order. An output
 //! is written together with the settlement of its input. If all clocks are right, no delay of a retry is cut short.
+//! An event that is deleted meanwhile leaves the group at once.
 //!
 //! Source: docs/develop/consumer-groups.md; ADR 0020.
 //!
@@ -9,6 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use anabranch_core::event::category;
+use anabranch_core::retention::is_marker;
 use anabranch_core::system::SystemStream;
 
 use super::{Broken, Verdict};
@@ -34,7 +36,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
 
 fn check_delays(verdict: &mut Verdict, log: &Log<'_>) {
     let mut due = BTreeMap::new();
-    for seen in log.events() {
+    for (at, seen) in log.events().iter().enumerate() {
         for named in records(seen) {
             let delayed = named.strip_prefix(DELAYED);
             let now = seen.stamp.unix_ms();
@@ -42,7 +44,8 @@ fn check_delays(verdict: &mut Verdict, log: &Log<'_>) {
             if let Some((due, origin)) = due.remove(delayed.unwrap_or(named))
                 && origin == &seen.dot.origin
             {
-                verdict.check(due <= now, || {
+                let has_left = || delayed.is_none() && is_deleted(&log.events()[..at], named);
+                verdict.check(due <= now || has_left(), || {
                     let words = format!("{} settles {named} {} ms early", seen.dot, due - now);
                     Broken::new(words).dot(&seen.dot)
                 });
@@ -52,6 +55,13 @@ fn check_delays(verdict: &mut Verdict, log: &Log<'_>) {
             );
         }
     }
+}
+
+/// Returns true if the events have one of this name, and after it a deletion of its stream.
+fn is_deleted(events: &[Seen], name: &str) -> bool {
+    let mut events = events.iter().skip_while(|seen| seen.dot.to_string() != name);
+    let Some(input) = events.next() else { return false };
+    events.any(|later| later.stream == input.stream && is_marker(&later.kind))
 }
 
 /// Returns the entries of a record of the group.
@@ -119,22 +129,35 @@ mod tests {
         judge(check, &evidence)
     }
 
+    /// Counts the breaches if an event is delayed, a stream is deleted, and the event gets a second entry.
+    fn early(after_ms: u64, deleted: &str, second: &str) -> u64 {
+        let mut evidence = sound();
+        let regions = evidence.regions.keys().cloned().collect();
+        evidence.expectations.right_clocks = Some(RightClocks { began_unix_ms: 0, regions });
+        let log = &mut evidence.regions.get_mut("eu").unwrap().regional;
+        log[0].stream = "own-1".into();
+        let other = log[2].clone();
+        let record = |prefix, unix_ms| {
+            let payload = format!("{prefix}{}", log[0].dot);
+            let says = Some(Said { kind: OF_GROUP.to_owned(), payload });
+            let stamp = anabranch_core::Stamp::from_unix_ms(1_800_000_000_000 + unix_ms);
+            Seen { says, stream: format!("$group-{GROUP}"), stamp, ..other.clone() }
+        };
+        let kind = anabranch_core::retention::DELETED.into();
+        let marker = Seen { stream: deleted.into(), kind, ..other.clone() };
+        let steps = [record(DELAYED, 0), marker, record(second, after_ms)];
+        log.extend(steps);
+        judge(check, &evidence).broken
+    }
+
     #[test]
     fn a_delay_that_is_cut_short_is_found() {
-        for (after_ms, broken) in [(2_999, 1), (3_000, 0)] {
-            let mut evidence = sound();
-            let regions = evidence.regions.keys().cloned().collect();
-            evidence.expectations.right_clocks = Some(RightClocks { began_unix_ms: 0, regions });
-            let log = &mut evidence.regions.get_mut("eu").unwrap().regional;
-            let other = log[2].clone();
-            for (prefix, unix_ms) in [(DELAYED, 0), ("", after_ms)] {
-                let payload = format!("{prefix}{}", log[0].dot);
-                let says = Some(Said { kind: OF_GROUP.to_owned(), payload });
-                let stamp = anabranch_core::Stamp::from_unix_ms(1_800_000_000_000 + unix_ms);
-                log.push(Seen { says, stream: format!("$group-{GROUP}"), stamp, ..other.clone() });
-            }
-            assert_eq!(judge(check, &evidence).broken, broken);
-        }
+        assert_eq!([2_999, 3_000].map(|after_ms| early(after_ms, "other-1", "")), [1, 0]);
+    }
+
+    #[test]
+    fn a_deleted_event_may_leave_the_group_early_but_not_come_again() {
+        assert_eq!(["", DELAYED].map(|second| early(2_999, "own-1", second)), [0, 1]);
     }
 
     #[test]
