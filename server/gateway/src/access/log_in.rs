@@ -50,7 +50,7 @@ pub enum Credentials {
         /// The password.
         password: String,
     },
-    /// The end of an exchange that began with [`Gateway::challenge`].
+    /// The end of an exchange that began with [`Access::challenge`].
     Scram {
         /// Name of the user.
         user: String,

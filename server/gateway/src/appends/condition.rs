@@ -125,7 +125,7 @@ pub(crate) async fn needed_by(
     Ok(needed)
 }
 
-/// Does the same as [`Gateway::resume`], for the cursor of a condition.
+/// Does the same as [`Reads::resume`](crate::Reads::resume), for the cursor of a condition.
 async fn resume_condition(
     gateway: &Gateway,
     shard: &Shard,

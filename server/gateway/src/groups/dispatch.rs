@@ -263,7 +263,7 @@ impl Groups {
     /// that had no effect. Retries come after `delay`, or after the group's own pause if it is zero.
     ///
     /// # Errors
-    /// As [`append`](Self::append). Some of the attempts may have ended all the same.
+    /// As [`submit`](crate::Appends::submit). Some of the attempts may have ended all the same.
     #[anabranch_base::boxed]
     pub async fn settle_in(
         &self,

@@ -2,7 +2,7 @@
 //!
 //! | events are found by | function | used by |
 //! |---|---|---|
-//! | target and cursor | [`Gateway::read`] | `Events.Read`, KurrentDB's reads, the console |
+//! | target and cursor | [`Reads::open`] | `Events.Read`, KurrentDB's reads, the console |
 //! | lease | [`leased`] | consumer groups by gRPC and on lanes, KurrentDB's persistent subscriptions |
 //! | offset | [`payload`] | Kafka's fetches |
 
@@ -70,7 +70,7 @@ pub struct Reading {
 }
 
 impl Reads {
-    /// Begins a read of the events that the caller may read. The read must end when [`renew`](Self::renew) finds a change.
+    /// Begins a read of the events that the caller may read. The read must end when [`renew`](crate::Access::renew) finds a change.
     #[anabranch_base::boxed]
     pub async fn open(&self, pass: &Pass, mut spec: Spec) -> Result<Reading, NotRead> {
         pass.check_some(&Verb::Read.on(spec.target.streams()))?;
