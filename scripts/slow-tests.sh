@@ -2,6 +2,8 @@
 # Runs the test programs that `cargo test` leaves out, which have `test = false` in their Cargo.toml.
 #
 #     scripts/slow-tests.sh                   all tests, on the checked build
+#     scripts/slow-tests.sh --simulated       only the simulations and the model of `core`
+#     scripts/slow-tests.sh --real            all the others
 #     scripts/slow-tests.sh WORD              those with the word in their names, on the debug build
 #     scripts/slow-tests.sh --checked WORD    the same, on the checked build
 #
@@ -22,11 +24,16 @@ if ! command -v cargo-nextest >/dev/null; then
 fi
 
 is_checked=$(($# == 0))
-if [ "${1:-}" = --checked ]; then
+packages=
+case ${1:-} in
+--simulated) packages='=anabranch-(sim|core) ' ;;&
+--real) packages='=anabranch-(?!sim |core )' ;;&
+--checked | --simulated | --real)
     is_checked=1
     shift
-fi
-programs=$(python3 scripts/slow_programs.py "${1:-}")
+    ;;
+esac
+programs=$(python3 scripts/slow_programs.py "${1:-}" | { grep -P -- "$packages" || true; })
 
 # Runs the programs that match a pattern of grep, with more options of nextest. Its code 4 says that no test has run.
 has_run=0

@@ -43,9 +43,9 @@ struct Args {
     /// First runs the seeds that failed in the past.
     #[arg(long)]
     corpus: bool,
-    /// Runs only the first, second or third of every three of those seeds.
-    #[arg(long, requires = "corpus", value_parser = clap::value_parser!(u8).range(1..=3))]
-    third: Option<u8>,
+    /// Runs only one of every ten of those seeds: the first for 1, the last for 10.
+    #[arg(long, requires = "corpus", value_parser = clap::value_parser!(u8).range(1..=10))]
+    tenth: Option<u8>,
     /// Runs seeds for this many minutes, beginning with the first seed of --seeds.
     #[arg(long)]
     minutes: Option<u64>,
@@ -243,7 +243,7 @@ fn campaign(args: &Args, first: Vec<Job>) -> Campaign {
 /// Makes many runs. Returns true if all laws hold in all of them.
 fn many(args: &Args) -> anyhow::Result<bool> {
     let first = if args.corpus { corpus::jobs().map_err(anyhow::Error::msg)? } else { Vec::new() };
-    let (skipped, step) = args.third.map_or((0, 1), |third| (usize::from(third) - 1, 3));
+    let (skipped, step) = args.tenth.map_or((0, 1), |nth| (usize::from(nth) - 1, 10));
     let tally = campaign(args, first.into_iter().skip(skipped).step_by(step).collect()).run()?;
     figures(&tally);
     for Failure { job, words, excerpt, .. } in &tally.failures {
