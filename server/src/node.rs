@@ -315,13 +315,13 @@ impl Node {
             Arc::clone(gateway.coordinator()).keep_committing(gateway.clone()),
         ));
         for shard in node.inner.shards.values() {
-            let firing = gateway.clone().appends().fire_timers(shard.clone());
+            let firing = gateway.appends().fire_timers(shard.clone());
             tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(firing));
         }
         if let Some(finishing) = finishing {
             tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(finishing));
         }
-        let recording = gateway.clone().admin().record_graves();
+        let recording = gateway.admin().record_graves();
         tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(recording));
         tokio::spawn(
             node.inner.ended.clone().run_until_cancelled_owned(gateway.access().keep_door()),

@@ -16,9 +16,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Pass;
 use super::audit::Outcome;
-use crate::Access;
 use crate::groups::dispatch::refused_failures;
-use crate::{Append, AppendError, Call, Failed};
+use crate::{Access, Append, AppendError, Call, Failed};
 
 impl Access {
     /// Refuses an append that the caller may not make. Records the changes in it, and returns their words.

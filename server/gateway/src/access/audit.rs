@@ -17,8 +17,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::Pass;
-use crate::Access;
-use crate::{Call, Failed};
+use crate::{Access, Call, Failed};
 
 /// Time in which a node earns the right to write one more record that has waited.
 const WRITE_EVERY: Duration = Duration::from_secs(1);

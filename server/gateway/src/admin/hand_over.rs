@@ -11,9 +11,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
-use crate::Admin;
 use crate::appends::rights::pass;
-use crate::{Append, Call, Failed, wire};
+use crate::{Admin, Append, Call, Failed, wire};
 
 /// Number of appends that are on their way at the same time.
 const AT_ONCE: usize = 64;

@@ -8,10 +8,9 @@ use anabranch_shard::Shard;
 use bytes::Bytes;
 use tonic::Status;
 
-use crate::Admin;
 use crate::refusal::unknown;
 use crate::sessions::session_token;
-use crate::{Call, in_some_shards};
+use crate::{Admin, Call, in_some_shards};
 
 /// Answer to a change of a rule.
 pub(crate) trait Changed {

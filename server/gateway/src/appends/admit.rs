@@ -35,9 +35,8 @@ use super::retry::{Sent, take_recovered_ids};
 use super::rights::may_ask;
 use super::validate::check;
 use super::{subjects, timers};
-use crate::Appends;
 use crate::reads::reading::covering;
-use crate::{AppendError, Call, Failed, seen_in};
+use crate::{AppendError, Appends, Call, Failed, seen_in};
 
 /// Bytes that an append counts as while it waits for other regions.
 const WAITING_BYTES: usize = 4 * 1024;

@@ -31,8 +31,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::residency::check_receiver;
-use crate::Appends;
-use crate::{Append, AppendError, Appended, Call, Failed, Gateway, WeakGateway, wire};
+use crate::{Append, AppendError, Appended, Appends, Call, Failed, Gateway, WeakGateway, wire};
 
 #[cfg(doc)]
 use crate::forward;

@@ -16,9 +16,8 @@ use anabranch_shard::{AppendError, Appended, Shard, ShardState};
 use anabranch_views::read::{Snapshot, first_failure, guarded_streams, is_surely_met};
 use tokio::time::{Instant, timeout_at};
 
-use crate::Appends;
 use crate::reads::reading::NotRead;
-use crate::{Call, Gateway};
+use crate::{Appends, Call, Gateway};
 
 const TOO_SLOW: &str = "the condition was not checked before the deadline; nothing was written";
 

@@ -11,8 +11,7 @@ use anabranch_core::shard::Destination;
 use tokio::time::{Instant, timeout_at};
 
 use super::admit::with_margin;
-use crate::Appends;
-use crate::{Append, Call};
+use crate::{Append, Appends, Call};
 
 /// Longest wait, unless the caller gives one. The Rust client gives an attempt 3 s.
 const CONFIRMED_WITHIN: Duration = Duration::from_millis(2_500);

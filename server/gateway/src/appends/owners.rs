@@ -16,8 +16,7 @@ use anabranch_views::read::revisions;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
-use crate::Appends;
-use crate::{AppendError, Call};
+use crate::{AppendError, Appends, Call};
 
 /// Longest time for one attempt. The caller then gets a refusal that it can retry.
 const ATTEMPT: Duration = Duration::from_secs(2);

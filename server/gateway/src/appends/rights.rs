@@ -26,8 +26,7 @@ use anabranch_shard::Shard;
 use tokio::time::Instant;
 
 use super::validate::check_name;
-use crate::Appends;
-use crate::{Append, AppendError, Call, Failed};
+use crate::{Append, AppendError, Appends, Call, Failed};
 
 /// Largest number of regions that one append asks.
 const ASKED_MAX: usize = 2;

@@ -10,8 +10,7 @@ use anabranch_shard::Shard;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::Appends;
-use crate::{Append, AppendError, Call};
+use crate::{Append, AppendError, Appends, Call};
 
 impl Appends {
     /// Converts the empty log topics that an append would be missing from.

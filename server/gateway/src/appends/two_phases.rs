@@ -20,8 +20,7 @@ use bytes::Bytes;
 
 use super::subjects;
 use super::validate::{at_most, check, check_group};
-use crate::Appends;
-use crate::{Append, AppendError, Appended, Attempt, Call, Failed, Pass, wire};
+use crate::{Append, AppendError, Appended, Appends, Attempt, Call, Failed, Pass, wire};
 
 /// Time after which this node is likely to hold a decision that was just made.
 const RETRY_AFTER: Duration = Duration::from_millis(20);

@@ -26,8 +26,7 @@ use anabranch_views::retention::GroupTidier;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use crate::Groups;
-use crate::{Append, AppendError, Call, Failed};
+use crate::{Append, AppendError, Call, Failed, Groups};
 
 pub(crate) use failures::refused_failures;
 

@@ -34,8 +34,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::gaps::GapWatch;
 use super::outcomes::{Settled, settled};
-use crate::Reads;
-use crate::{Gateway, Pass, Taken, seen_in};
+use crate::{Gateway, Pass, Reads, Taken, seen_in};
 
 /// Reason why a caller gets no events.
 #[derive(Debug, thiserror::Error)]

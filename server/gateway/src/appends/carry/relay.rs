@@ -11,9 +11,8 @@ use anabranch_shard::Shard;
 use tokio::time::Instant;
 
 use super::Leg;
-use crate::Appends;
 use crate::appends::residency::check_receiver;
-use crate::{Append, AppendError, Appended, Failed};
+use crate::{Append, AppendError, Appended, Appends, Failed};
 
 /// Longest silence of the third region. It is below the time-out of a session, so a region that is cut off from all
 /// refuses appends, and does not leave their outcome unknown.

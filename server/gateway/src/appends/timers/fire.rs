@@ -19,8 +19,7 @@ use anabranch_views::timers::{self, NotBuilt, Place, Timer};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::Appends;
-use crate::{AppendError, Call};
+use crate::{AppendError, Appends, Call};
 
 /// Most timers in one append, and the size after which it takes no more.
 const BATCH_TIMERS: usize = 250;
