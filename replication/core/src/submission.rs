@@ -1,7 +1,9 @@
 //! Submissions: appends with their conditions, before the sequencer decides about them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::event::Holders;
 use crate::event::{Event, Request};
 use crate::query::Condition;
 
@@ -42,6 +44,8 @@ pub struct Submission {
     pub regional_checks: bool,
     /// Position before which this node's log has none of its ids, if a search has shown that.
     pub searched_to: Option<u64>,
+    /// Holders that the payloads of some events already have, by the index of the event. No rule widens them.
+    pub earlier_holders: BTreeMap<u64, Holders>,
 }
 
 impl From<Event> for Submission {
@@ -62,6 +66,7 @@ impl From<Request> for Submission {
             first_sent: None,
             regional_checks: false,
             searched_to: None,
+            earlier_holders: BTreeMap::new(),
         }
     }
 }

@@ -42,6 +42,7 @@ pub fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
             first_sent,
             regional_checks: message.regional_checks,
             searched_to: None,
+            earlier_holders: Default::default(),
         },
         seen: read_token(message.session_token)?.context,
         seen_within: duration(message.session_deadline_ms.into()),
@@ -174,7 +175,9 @@ pub(crate) fn append(append: Append) -> v1::AppendRequest {
         first_sent,
         regional_checks,
         searched_to: _,
+        earlier_holders,
     } = append.submission;
+    assert!(earlier_holders.is_empty(), "the message has no place for the holders of a payload");
     let condition = condition.map(|condition| v1::Expectation::from(*condition));
     v1::AppendRequest {
         events: request.events.into_iter().map(Into::into).collect(),

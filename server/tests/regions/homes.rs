@@ -44,6 +44,7 @@ impl World {
                     first_sent: None,
                     regional_checks: true,
                     searched_to: None,
+                    earlier_holders: Default::default(),
                 },
                 1,
                 SOON,

@@ -123,6 +123,7 @@ async fn of_many_writers_that_expect_no_stream_one_succeeds() {
             first_sent: None,
             regional_checks: false,
             searched_to: None,
+            earlier_holders: Default::default(),
             request: anabranch_core::Request {
                 producer: None,
                 events: vec![event("name-x", &n.to_string())],

@@ -123,7 +123,8 @@ impl Sequencer {
         }
         let may_keep = submission.is_commit() || planted::is(Bug::ExcludedRegionAppends);
         for (nth, event) in (0..).zip(&submission.request.events) {
-            let mut ruled = submission.ruled_in(event, rules);
+            let earlier = submission.earlier_holders.get(&nth).map(|has| (&*event.stream, has));
+            let mut ruled = submission.ruled_in(event, rules).chain(earlier);
             let Some((stream, first)) = ruled.next() else { continue };
             if is_read_everywhere(event) {
                 let what = match &*event.kind {

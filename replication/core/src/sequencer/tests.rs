@@ -106,6 +106,7 @@ fn expectations_see_what_is_on_its_way() {
         first_sent: None,
         regional_checks: false,
         searched_to: None,
+        earlier_holders: Default::default(),
     };
     let batch = vec![create(), create()];
     let (ticketed, verdicts) = sequencer.sequence(NOW, &region, batch).unwrap();
@@ -160,6 +161,7 @@ fn every_expectation_that_fails_is_reported_and_only_those() {
             first_sent: None,
             regional_checks: false,
             searched_to: None,
+            earlier_holders: Default::default(),
         },
     );
     let wrong = |(expectation, actual)| WrongRevision { expectation, actual };
@@ -175,6 +177,7 @@ fn every_expectation_that_fails_is_reported_and_only_those() {
         first_sent: None,
         regional_checks: false,
         searched_to: None,
+        earlier_holders: Default::default(),
     };
     assert!(matches!(ask(&mut sequencer, &region, fine).1, Verdict::Sequenced { .. }));
 }
@@ -200,6 +203,7 @@ fn a_retry_joins_its_first_and_later_repeats_it() {
             first_sent: None,
             regional_checks: false,
             searched_to: None,
+            earlier_holders: Default::default(),
         };
         assert_eq!(ask(&mut sequencer, &region, retry).1, Verdict::Repeated(receipt));
     }

@@ -68,6 +68,7 @@ impl World {
             first_sent: None,
             regional_checks: false,
             searched_to: None,
+            earlier_holders: Default::default(),
         })
     }
 

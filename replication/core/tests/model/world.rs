@@ -228,6 +228,7 @@ impl World {
             first_sent: None,
             regional_checks: false,
             searched_to: None,
+            earlier_holders: Default::default(),
         };
         if by_sequence || by_id {
             self.sent.push((self.now_ms, submission.clone()));

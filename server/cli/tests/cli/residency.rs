@@ -56,6 +56,22 @@ fn the_page_shows_what_happens_and_the_last_holder_leaves_only_on_request() {
 }
 
 #[test]
+fn the_payload_of_a_timer_keeps_its_holders_under_a_wider_rule_and_without_one() {
+    let (_dir, [eu, us]) = started(["eu", "us"]);
+    for (category, change) in [("wider", "set wider eu,us"), ("freed", "remove freed")] {
+        at(&eu, &format!("residency set {category} eu"));
+        at(&eu, &format!("homes declare {category} eu --wait=60"));
+        at(&eu, "timers hold");
+        at(&eu, &format!("append {category}-1 Due --timer soon --delay 0s --data \"secret\""));
+        at(&eu, &format!("residency {change}"));
+        at(&eu, "timers release");
+        shows(&eu, &format!("read --stream {category}-1"), "secret");
+        agree(&eu);
+        refused(&us, &format!("read --stream {category}-1"), "holders: eu");
+    }
+}
+
+#[test]
 fn a_holder_leaves_only_once_a_joining_holder_has_its_payloads() {
     let (dir, [eu, us]) = started(["eu", "us"]);
     agree(&us);

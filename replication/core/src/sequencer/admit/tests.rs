@@ -51,6 +51,7 @@ impl Lone {
             first_sent: None,
             regional_checks: false,
             searched_to: None,
+            earlier_holders: Default::default(),
         })
     }
 
@@ -307,6 +308,7 @@ fn streams_of_different_homes_are_not_appended_to_at_once() {
         first_sent: None,
         regional_checks: false,
         searched_to: None,
+        earlier_holders: Default::default(),
     });
     assert_eq!(verdict, pair(("account-1", "eu"), ("account-2", "us")));
 }

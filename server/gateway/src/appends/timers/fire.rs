@@ -2,6 +2,7 @@
 //!
 //! It keeps no state that matters: the sequencer refuses a timer that has ended, is not due, or belongs to another region.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -222,7 +223,7 @@ impl Appends {
             let mut fired = self.fire(shard, part, sweep.holds).await;
             if let ([timer], Err(Unfired::Refused(Refusal::Tombstoned { .. }))) = (part, &fired) {
                 fired = self
-                    .append_endings(vec![dropped(timer, "the stream is closed")], sweep.holds)
+                    .append_endings(dropped(timer, "the stream is closed").into(), sweep.holds)
                     .await;
             }
             let why = match fired {
@@ -253,15 +254,14 @@ impl Appends {
 
     async fn fire(&self, shard: &Shard, timers: &[Timer], holds: u64) -> Result<(), Unfired> {
         let (state, timers) = (Arc::clone(shard.state()), timers.to_vec());
-        let events = blocking(move || firing(&state, &timers)).await;
-        self.append_endings(events.map_err(Unfired::Unreadable)?, holds).await
+        let submission = blocking(move || firing(&state, &timers)).await;
+        self.append_endings(submission.map_err(Unfired::Unreadable)?, holds).await
     }
 
-    async fn append_endings(&self, events: Vec<Event>, holds: u64) -> Result<(), Unfired> {
+    async fn append_endings(&self, mut submission: Submission, holds: u64) -> Result<(), Unfired> {
         let call = Call::new(self.gateway.access().own_pass(), Some(APPEND_WITHIN)).checked();
         // Another node has not checked this node's clock, and another region may not hold the payloads.
         let call = Call { is_forwarded: true, stays_in_region: true, ..call };
-        let mut submission = Submission::from(Request { producer: None, events });
         let expected = holds.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
         submission.expectations.push(Expectation { stream: holds::STREAM.to_owned(), expected });
         self.submit(call, submission.into())
@@ -306,15 +306,18 @@ fn next_batch(
 /// Returns the append that ends these timers. May wait for the disk.
 ///
 /// The records come after all events, so that a purge can remove the events and keep the records.
-fn firing(state: &ShardState, timers: &[Timer]) -> Result<Vec<Event>, String> {
+fn firing(state: &ShardState, timers: &[Timer]) -> Result<Submission, String> {
     let dots = timers.iter().map(|timer| timer.dot.clone()).collect();
-    let stored = by_dots(state.store(), dots, |one| scheduled(state, &one));
+    let stored = by_dots(state.store(), dots, |one| (scheduled(state, &one), one.event.holders()));
     let mut stored = stored.map_err(|error| error.to_string())?;
     let mut events = Vec::new();
     let mut endings = Vec::new();
+    let mut earlier_holders = BTreeMap::new();
     for timer in timers {
-        match stored.remove(&timer.dot).ok_or("its record is purged")?? {
+        let (event, holders) = stored.remove(&timer.dot).ok_or("its record is purged")?;
+        match event? {
             Some(event) => {
+                earlier_holders.extend(holders.map(|holders| (events.len() as u64, holders)));
                 events.push(event);
                 let due = (AT_KEY, timer.place.due_ms.to_string());
                 endings.push(timer::ending(&timer.records, FIRED, due));
@@ -323,7 +326,7 @@ fn firing(state: &ShardState, timers: &[Timer]) -> Result<Vec<Event>, String> {
         }
     }
     events.append(&mut endings);
-    Ok(events)
+    Ok(Submission { earlier_holders, ..Request { producer: None, events }.into() })
 }
 
 /// Returns a copy of the event in a record; `None` if its subject is forgotten.
