@@ -10,12 +10,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use anabranch_core::event::category;
-use anabranch_core::retention::is_marker;
 use anabranch_core::system::SystemStream;
 
 use super::{Broken, Verdict};
 use crate::case::{Case, Log};
 use crate::evidence::Seen;
+use crate::note::Note;
 use crate::said::{CONSUMED, DELAY, DELAYED, GROUP, HANDLED, OF_GROUP};
 
 /// Follows the group through the log of every region that keeps its records.
@@ -23,20 +23,28 @@ pub fn check(case: &Case<'_>) -> Verdict {
     let mut verdict =
         Verdict::new("groups", "a consumer group settles each event once, and in order");
     let right = case.evidence.expectations.right_clocks.as_ref();
-    let are_clocks_right = right
-        .is_some_and(|right| case.evidence.regions.keys().all(|name| right.regions.contains(name)));
+    let right =
+        right.filter(|right| case.evidence.regions.keys().all(|name| right.regions.contains(name)));
+    let deletions = case.evidence.history.notes.iter().filter_map(|note| match note {
+        Note::Deleting { stream, at } if category(stream) == CONSUMED => {
+            Some(at.as_millis() as u64)
+        }
+        _ => None,
+    });
+    let first_deletion = deletions.min();
     for log in case.logs.iter().filter(|log| !case.oracle.purges(log.region)) {
         check_log(&mut verdict, log);
-        if are_clocks_right {
-            check_delays(&mut verdict, log);
+        if let Some(right) = right {
+            check_delays(&mut verdict, log, first_deletion.map(|at| right.began_unix_ms + at));
         }
     }
     verdict
 }
 
-fn check_delays(verdict: &mut Verdict, log: &Log<'_>) {
+/// Readers do not show a deleted event. None is deleted before `deleting_ms`.
+fn check_delays(verdict: &mut Verdict, log: &Log<'_>, deleting_ms: Option<u64>) {
     let mut due = BTreeMap::new();
-    for (at, seen) in log.events().iter().enumerate() {
+    for seen in log.events() {
         for named in records(seen) {
             let delayed = named.strip_prefix(DELAYED);
             let now = seen.stamp.unix_ms();
@@ -44,7 +52,11 @@ fn check_delays(verdict: &mut Verdict, log: &Log<'_>) {
             if let Some((due, origin)) = due.remove(delayed.unwrap_or(named))
                 && origin == &seen.dot.origin
             {
-                let has_left = || delayed.is_none() && is_deleted(&log.events()[..at], named);
+                let has_left = || {
+                    delayed.is_none()
+                        && deleting_ms.is_some_and(|first| first <= now)
+                        && log.events().iter().all(|shown| shown.dot.to_string() != named)
+                };
                 verdict.check(due <= now || has_left(), || {
                     let words = format!("{} settles {named} {} ms early", seen.dot, due - now);
                     Broken::new(words).dot(&seen.dot)
@@ -55,13 +67,6 @@ fn check_delays(verdict: &mut Verdict, log: &Log<'_>) {
             );
         }
     }
-}
-
-/// Returns true if the events have one of this name, and after it a deletion of its stream.
-fn is_deleted(events: &[Seen], name: &str) -> bool {
-    let mut events = events.iter().skip_while(|seen| seen.dot.to_string() != name);
-    let Some(input) = events.next() else { return false };
-    events.any(|later| later.stream == input.stream && is_marker(&later.kind))
 }
 
 /// Returns the entries of a record of the group.
@@ -129,35 +134,35 @@ mod tests {
         judge(check, &evidence)
     }
 
-    /// Counts the breaches if an event is delayed, a stream is deleted, and the event gets a second entry.
-    fn early(after_ms: u64, deleted: &str, second: &str) -> u64 {
+    /// Counts the breaches if an event is delayed, and gets a second entry. A client begins to delete at `deleting_ms`.
+    fn early(after_ms: u64, second: &str, is_shown: bool, deleting_ms: u64) -> u64 {
+        const BEGAN_MS: u64 = 1_800_000_000_000;
         let mut evidence = sound();
         let regions = evidence.regions.keys().cloned().collect();
-        evidence.expectations.right_clocks = Some(RightClocks { began_unix_ms: 0, regions });
+        evidence.expectations.right_clocks = Some(RightClocks { began_unix_ms: BEGAN_MS, regions });
+        let at = std::time::Duration::from_millis(deleting_ms);
+        evidence.history.notes.push(Note::Deleting { stream: format!("{CONSUMED}-1"), at });
         let log = &mut evidence.regions.get_mut("eu").unwrap().regional;
-        log[0].stream = "own-1".into();
-        let other = log[2].clone();
-        let record = |prefix, unix_ms| {
-            let payload = format!("{prefix}{}", log[0].dot);
-            let says = Some(Said { kind: OF_GROUP.to_owned(), payload });
-            let stamp = anabranch_core::Stamp::from_unix_ms(1_800_000_000_000 + unix_ms);
-            Seen { says, stream: format!("$group-{GROUP}"), stamp, ..other.clone() }
-        };
-        let kind = anabranch_core::retention::DELETED.into();
-        let marker = Seen { stream: deleted.into(), kind, ..other.clone() };
-        let steps = [record(DELAYED, 0), marker, record(second, after_ms)];
-        log.extend(steps);
+        let input = if is_shown { log[0].dot.to_string() } else { "gone".to_owned() };
+        for (prefix, unix_ms) in [(DELAYED, 0), (second, after_ms)] {
+            let says =
+                Some(Said { kind: OF_GROUP.to_owned(), payload: format!("{prefix}{input}") });
+            let stamp = anabranch_core::Stamp::from_unix_ms(BEGAN_MS + unix_ms);
+            log.push(Seen { says, stream: format!("$group-{GROUP}"), stamp, ..log[2].clone() });
+        }
         judge(check, &evidence).broken
     }
 
     #[test]
     fn a_delay_that_is_cut_short_is_found() {
-        assert_eq!([2_999, 3_000].map(|after_ms| early(after_ms, "other-1", "")), [1, 0]);
+        assert_eq!([2_999, 3_000].map(|after_ms| early(after_ms, "", true, 0)), [1, 0]);
     }
 
     #[test]
-    fn a_deleted_event_may_leave_the_group_early_but_not_come_again() {
-        assert_eq!(["", DELAYED].map(|second| early(2_999, "own-1", second)), [0, 1]);
+    fn only_a_deleted_event_may_leave_the_group_early() {
+        assert_eq!(early(2_000, "", false, 1_000), 0);
+        assert_eq!(early(2_000, "", false, 2_500), 1, "it was deleted later");
+        assert_eq!(early(2_000, DELAYED, false, 1_000), 1, "a consumer has got it");
     }
 
     #[test]
