@@ -387,6 +387,10 @@ impl Run {
             let reports = &run.shared.lock().reports;
             workloads::of(&run.features).all(|workload| (workload.has_rested)(reports, &left))
         })?;
+        // The pause of a retry may outlast that. An acknowledgement after it must not come behind the last reads.
+        self.wait_for(workers::DRAINS_WITHIN, |run| {
+            run.shared.lock().reports.workers.busy.is_empty()
+        })?;
         // A consumer waits longer than that before it reports a stalled group.
         let rest = self.cluster.elapsed() + 2 * READING;
         self.until(rest, "all clients finish writing", |run| run.shared.lock().rested == clients)?;

@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_millis(1_500);
 /// Delay that a failing handler asks for. A short outage so has as many attempts as a long one.
 const RETRY_AFTER: Duration = Duration::from_millis(150);
 /// Time that the group has for what waits, once the faults are over. It outlasts the longest pause of a retry.
-const DRAINS_WITHIN: Duration = Duration::from_secs(90);
+pub(super) const DRAINS_WITHIN: Duration = Duration::from_secs(90);
 
 /// The handlers of one region.
 #[derive(Clone)]
