@@ -257,7 +257,7 @@ async function tour(regions, browser) {
   await findEvents(regions, page, open);
 
   await page.getByRole("link", { name: "Groups" }).click();
-  await run("groups", "create", "tickets", "--category", "seat", "--endpoint", regions.at("eu"));
+  await run("groups", "create", "tickets", "--category", "seat", "--count-losers", "--endpoint", regions.at("eu"));
   await page.getByRole("link", { name: "tickets" }).click();
   await heading("tickets is 2 events behind");
   await run("groups", "consume", "tickets", "--limit", "1", "--run", "exit 3", "--endpoint", regions.at("eu"));
