@@ -273,6 +273,11 @@ async function tour(regions, browser) {
   await picture("groups");
   await press("Replay");
   await heading("tickets is 2 events behind");
+  await run("groups", "consume", "tickets", "--limit", "2", "--run", "true", "--endpoint", regions.at("eu"));
+  await heading("tickets has caught up");
+  await press("Reset to savepoint");
+  await press("Yes, reset");
+  await heading("tickets is 2 events behind");
   await press("Reset to end");
   await press("Yes, reset");
   await heading("tickets has caught up");
