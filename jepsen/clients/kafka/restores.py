@@ -1,4 +1,4 @@
-"""Consumers of a category topic get the events that take the offsets of those which a restore has lost."""
+"""Consumers get the records that take the places of those which a restore has lost."""
 
 import time
 from contextlib import closing
@@ -6,7 +6,7 @@ from contextlib import closing
 from cluster import Cluster, eventually
 from confluent_kafka import Consumer, TopicPartition
 from epochs import commit
-from librdkafka import Record, Region, take, values
+from librdkafka import JUMP, Record, Region, numbered, take, values
 from world import World
 
 
@@ -116,7 +116,25 @@ def a_restore_skips_no_event_that_was_not_final(_: World) -> str:
     return "by running consumers, and in committed offsets"
 
 
+def the_offsets_of_a_log_topic_jump_at_a_restore(_: World) -> str:
+    with Restorable(21380, "jumps", sizes={"eu": 1}) as cluster:
+        cluster.start("eu")
+        eu = Region(cluster, "eu")
+        eu.create("audit")
+        eu.write("audit", numbered("kept", 2))
+        cluster.back_up("backup")
+        eu.write("audit", numbered("lost", 3))
+        cluster.restore("backup")
+        eu.write("audit", new := numbered("new", 5))
+        with closing(eu.consumer("from-a-database")) as plain:
+            plain.assign([TopicPartition("audit", 0, 5)])
+            assert values(map(Record.of, take(plain, 5))) == new
+        assert eu.ends("audit") == {0: JUMP + 7}
+    return "for a consumer that knows no epoch"
+
+
 CHECKS = [
+    the_offsets_of_a_log_topic_jump_at_a_restore,
     a_restore_skips_no_event_of_a_category_topic,
     a_second_restore_has_an_epoch_of_its_own,
     a_restore_skips_no_event_that_was_not_final,

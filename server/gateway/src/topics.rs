@@ -38,7 +38,7 @@ mod reading;
 mod record;
 pub mod recovery;
 mod residency;
-mod restores;
+pub(crate) mod restores;
 mod sequences;
 mod stranded;
 #[cfg(test)]

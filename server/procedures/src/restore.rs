@@ -174,6 +174,7 @@ async fn restore_log(
         from: order.describe_log(),
         hold_timers: *timers == Some(TimerChoice::Hold),
         lacks_choice: !waiting.is_empty(),
+        is_installation: *scope == Scope::Installation,
         changes,
     };
     restore.finish(&after).await?;

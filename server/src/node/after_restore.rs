@@ -39,6 +39,9 @@ pub struct AfterRestore {
     /// True if timers may wait, and no operator has chosen for them. The node then holds them if one does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_choice: bool,
+    /// True if the whole installation goes on from this log. The offsets of its log topics then jump.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_installation: bool,
     /// Changes of access that are repeated.
     pub changes: Vec<Change>,
 }
@@ -91,13 +94,16 @@ impl AfterRestore {
     ) -> impl Future<Output = ()> + use<> {
         let hold = holds::hold(region.as_str());
         let changes = Vec::from_iter(self.changes.iter().map(Change::event));
-        let Self { hold_timers, lacks_choice, .. } = self;
-        if hold_timers || lacks_choice || !changes.is_empty() {
+        let Self { hold_timers, lacks_choice, is_installation, .. } = self;
+        if hold_timers || lacks_choice || is_installation || !changes.is_empty() {
             gateway.admin().begin_restore();
         }
         async move {
             let is_held = hold_timers || (lacks_choice && gateway.admin().may_have_timers().await);
             gateway.admin().append_after_restore(is_held.then_some(hold), changes).await;
+            if is_installation {
+                gateway.admin().jump_offsets().await;
+            }
             let remove =
                 move || disk.remove(Path::new(FILE)).and_then(|()| disk.sync_dir(Path::new("")));
             if let Err(error) = blocking(remove).await {

@@ -139,6 +139,7 @@ impl Survivor {
             let disk = &*self.stopped.disk;
             let write = || {
                 let before = AfterRestore::read(disk)?.unwrap_or_default();
+                let before = AfterRestore { is_installation: true, ..before };
                 match timers {
                     Some(choice) => before.with_choice(choice).write(disk),
                     None => AfterRestore { lacks_choice: true, ..before }.write(disk),

@@ -90,14 +90,19 @@ impl Shape {
             .homes()
             .of(&topic_stream(category))
             .filter(|home| lost.contains(&&home.region))?;
+        Self::jump(region, category, home.epoch)
+    }
+
+    /// Returns the event that lets the offsets of a log topic jump, unless they do for this `epoch`.
+    pub fn jump(region: &Region, category: &str, epoch: u32) -> Option<Event> {
         log_partitions(region, category).filter(|_| region.has_safe_defaults())?;
         let shape = Self::of(region, category);
-        if shape.topic.losses.iter().any(|one| one.epoch == home.epoch) {
+        if shape.topic.losses.iter().any(|one| one.epoch == epoch) {
             return None;
         }
         let mut next = shape.topic.with(shape.topic.configs.clone());
         let ends = shape.streams().map(|stream| applied(region, &stream)).collect();
-        next.losses.push(Loss { epoch: home.epoch, ends });
+        next.losses.push(Loss { epoch, ends });
         Some(next.event(category))
     }
 

@@ -1,4 +1,4 @@
-//! Offsets of a log topic. They are the revisions of its streams, but jump wherever a home was lost.
+//! Offsets of a log topic. They are the revisions of its streams, but jump wherever a home was lost or restored.
 //!
 //! A successor uses the revisions of the lost records again. A consumer that has read those must not take the new ones for read.
 
@@ -12,7 +12,7 @@ pub const JUMP: u64 = 1_000_000_000_000;
 /// Loss of a topic's home.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Loss {
-    /// Epoch of that home.
+    /// Epoch of that home, or the leader epoch that a restore has begun.
     pub epoch: u32,
     /// Number of events that have survived in each partition.
     pub ends: Vec<u64>,

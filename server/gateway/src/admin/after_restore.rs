@@ -1,15 +1,16 @@
-//! Events that a restored node writes before anything else: a hold on timers, and revocations.
+//! Events that a restored node writes before anything else: a hold on timers, revocations, and the jumps of Kafka's offsets.
 //!
 //! A restore cannot add them to the log, because only a running leader knows the numbers that they get.
 
 use std::time::Duration;
 
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Event, Request};
+use anabranch_core::{Event, Region, Request};
+use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use crate::Admin;
-use crate::Call;
+use crate::topics::restores::jumps_after_restore;
+use crate::{Admin, Call};
 
 const TRY_EVERY: Duration = Duration::from_millis(200);
 /// Longest search for a waiting timer in one shard, while users wait.
@@ -51,23 +52,38 @@ impl Admin {
         false
     }
 
-    /// Appends the events, and tries until the region accepts them. Writing them twice does no harm.
+    /// Lets the offsets of the log topics jump, once this node has admitted its region. Lost records have had the next ones.
+    #[anabranch_base::boxed]
+    pub async fn jump_offsets(&self) {
+        for shard in self.gateway.shards().iter() {
+            while !shard.raft().leadership().borrow().ready
+                || shard.state().region(Region::is_restoring)
+            {
+                sleep(TRY_EVERY / 10).await;
+            }
+            let jumps = shard.state().region(jumps_after_restore);
+            stream::iter(jumps)
+                .for_each_concurrent(CHANGES_AT_ONCE, |jump| self.insist(vec![jump]))
+                .await;
+        }
+    }
+
+    /// Appends the events. Writing them twice does no harm.
     #[anabranch_base::boxed]
     pub async fn append_after_restore(&self, hold: Option<Event>, changes: Vec<Event>) {
         for events in hold.as_slice().chunks(1).chain(changes.chunks(CHANGES_AT_ONCE)) {
-            let submission = Submission::from(Request { producer: None, events: events.to_vec() });
-            while let Err(failed) = self
-                .gateway
-                .appends()
-                .submit(
-                    Call::new(self.gateway.access().own_pass(), None),
-                    submission.clone().into(),
-                )
-                .await
-            {
-                tracing::debug!(error = %failed.error, "the restore is finished later");
-                sleep(TRY_EVERY).await;
-            }
+            self.insist(events.to_vec()).await;
+        }
+    }
+
+    /// Tries an append until the region accepts it.
+    async fn insist(&self, events: Vec<Event>) {
+        let submission = Submission::from(Request { producer: None, events });
+        let call = Call::new(self.gateway.access().own_pass(), None);
+        let appends = self.gateway.appends();
+        while let Err(failed) = appends.submit(call.clone(), submission.clone().into()).await {
+            tracing::debug!(error = %failed.error, "the restore is finished later");
+            sleep(TRY_EVERY).await;
         }
     }
 }

@@ -3,9 +3,9 @@
 //! Events that were not final in the backup may have other offsets afterwards. So they belong to the new epoch.
 
 use anabranch_core::atlas::members::Change;
-use anabranch_core::kafka::Code;
+use anabranch_core::kafka::{Code, Shape, topic_stream};
 use anabranch_core::region::Region;
-use anabranch_core::{Context, Dot};
+use anabranch_core::{Context, Dot, Event};
 
 use super::Topics;
 use super::epochs::{FIRST, begun};
@@ -48,6 +48,18 @@ impl Restores {
     pub(super) fn epoch(&self) -> i32 {
         self.0.last().map_or(FIRST, |one| one.epoch)
     }
+}
+
+/// Returns the events that let the offsets jump in the log topics whose home is this restored region.
+/// Other topics jump when their homes are taken over.
+pub(crate) fn jumps_after_restore(region: &Region) -> Vec<Event> {
+    let epoch = Restores::of(region).epoch().cast_unsigned();
+    let is_here = |name: &str| {
+        let home = region.homes().of(&topic_stream(name));
+        home.zip(region.origin()).is_some_and(|(home, own)| home.region == own.region)
+    };
+    let names = region.homes().categories().map(|(name, _)| name).filter(|name| is_here(name));
+    names.filter_map(|name| Shape::jump(region, name, epoch)).collect()
 }
 
 impl Topics {
