@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 
-use super::reason::{REASON_BYTES, first};
+use super::reason::first;
 use super::stored::{get_dot, get_home, get_text, put_dot, put_home};
 use super::{Reason, Settings, Update};
 use crate::class::Home;
@@ -13,6 +13,7 @@ use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::Event;
 use crate::id::{Dot, Origin, RegionName, Seq};
+use crate::limits::Limits;
 use crate::stamp::Stamp;
 
 /// Longest name of a group, in bytes.
@@ -373,7 +374,7 @@ fn get_change(kind: &str, reader: &mut Reader) -> Result<Change, DecodeError> {
         })),
         GAP_FOUND => Ok(Change::Gap {
             deleted: Stamp(reader.u64("stamp")?),
-            stream: first(&get_text(reader)?, REASON_BYTES).to_owned(),
+            stream: first(&get_text(reader)?, Limits::DEFAULT.name_bytes).to_owned(),
         }),
         GAP_ACCEPTED => Ok(Change::AcceptGap),
         _ => Err(DecodeError::Text { what: "type of a record" }),
