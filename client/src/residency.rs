@@ -46,7 +46,7 @@ pub struct Placeholder {
 /// Reasons why a change of residency was not acknowledged.
 #[derive(Debug, thiserror::Error)]
 pub enum ResidencyError {
-    /// Nothing was written.
+    /// Nothing was written, unless the error says that the rule is set and has come too late for a payload.
     #[error(transparent)]
     Refused(ReadError),
     /// The change may have been made, or is not in force yet. It is safe to repeat it.

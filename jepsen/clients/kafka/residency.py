@@ -85,6 +85,17 @@ def check_late_rule(world: World) -> None:
     put(world.eu.producer(), topic, MARK)
 
 
+def check_wider_rule(world: World) -> None:
+    topic = world.log_topic("freed", world.asia)
+    restrict(world, topic)
+    producer = begun(world.eu, "freed", freed=MARK)
+    world.eu.anabranch("residency", "remove", topic)
+    producer.commit_transaction(SOON)
+    assert values(world.asia.read(topic, 1)) == [MARK]
+    world.us.await_records(topic, 1)
+    assert_stops(world.us, topic, [])
+
+
 def resident_records_stay_with_their_holders(_: World) -> str:
     with own_world(21504, "resident") as world:
         eu, us, asia = world.regions
@@ -114,6 +125,7 @@ def resident_records_stay_with_their_holders(_: World) -> str:
 
         check_retries(world, world.log_topic("charts", us))
         check_two_phases(world)
+        check_wider_rule(world)
     return "also in transactions of both kinds"
 
 

@@ -24,7 +24,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
 
 use super::{Append, AppendError, Appended, Attempt, Doubt, Failed};
-use crate::appends::validate::{at_most, check_group};
+use crate::appends::validate::{HOLDERS_KEY, at_most, check_group};
 
 /// Reads an append. Payloads are not copied.
 pub fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
@@ -169,7 +169,7 @@ fn short_ms(duration: Option<Duration>) -> u32 {
 /// Writes an append. Payloads are not copied.
 pub(crate) fn append(append: Append) -> v1::AppendRequest {
     let Submission {
-        request,
+        mut request,
         expectations,
         condition,
         first_sent,
@@ -177,7 +177,9 @@ pub(crate) fn append(append: Append) -> v1::AppendRequest {
         searched_to: _,
         earlier_holders,
     } = append.submission;
-    assert!(earlier_holders.is_empty(), "the message has no place for the holders of a payload");
+    for (nth, holders) in earlier_holders {
+        request.events[nth as usize].metadata.insert(HOLDERS_KEY.to_owned(), holders.to_string());
+    }
     let condition = condition.map(|condition| v1::Expectation::from(*condition));
     v1::AppendRequest {
         events: request.events.into_iter().map(Into::into).collect(),

@@ -67,6 +67,11 @@ impl Holders {
     pub fn contains(&self, region: &RegionName) -> bool {
         lists(self.0.as_bytes(), region)
     }
+    /// Returns true if each of these regions is one of `other`.
+    pub fn is_within(&self, other: &Self) -> bool {
+        self.regions().all(|name| other.contains(&name))
+    }
+
     /// Returns the regions that are in both, if there are any.
     pub fn intersection(&self, other: &Self) -> Option<Self> {
         if self == other {

@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the change is stored and still on its way, but it is not in force yet everywhere: {reached} of the {wanted} regions that it needs \
-     have confirmed it; missing: {}. They get it by themselves once they are connected", .missing.join(", ")
+     have confirmed it; missing: {}. They get it by themselves once they are connected, and act without it until then", .missing.join(", ")
 )]
 pub struct Unconfirmed {
     /// Number of regions that must hold it.

@@ -54,11 +54,11 @@ impl Region {
         }
     }
 
-    /// Checks by this log that enough regions hold the `written` events.
+    /// Checks by this log that enough regions hold the `written` events, and returns their number.
     ///
     /// # Errors
     /// The regions that are missing.
-    pub fn check_in_force(&self, reach: Reach, written: &Context) -> Result<(), Unconfirmed> {
+    pub fn check_in_force(&self, reach: Reach, written: &Context) -> Result<u32, Unconfirmed> {
         let counts = |name: &RegionName| reach == Reach::All || self.members.has(name);
         // A suspended region is not a member, but still holds its own events.
         let own = usize::from(!self.writers().any(|name| self.is_own(name) && counts(name)));
@@ -72,7 +72,7 @@ impl Region {
         };
         let reached = regions - missing.len();
         if reached >= wanted {
-            return Ok(());
+            return Ok(reached as u32);
         }
         let missing = missing.iter().map(ToString::to_string).collect();
         Err(Unconfirmed { wanted: wanted as u32, reached: reached as u32, missing })

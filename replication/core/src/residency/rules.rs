@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Rule;
 use crate::class::{Homes, Lookup, is_pattern};
 use crate::codec::{DecodeError, Put, Reader};
+use crate::context::Context;
 use crate::event::{Holders, category};
 use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::lww::LwwMap;
@@ -63,6 +64,23 @@ impl Rules {
         self.named(of).or_else(|| patterns.find_map(|(_, name)| self.named(name)))
     }
 
+    /// Returns the holders that a payload of `stream` had in a prepared copy, if a rule has changed since.
+    ///
+    /// The copy was written after the events `held`, and its `label` has the common holders of all its payloads.
+    /// If several past rules fit that label, only their common holders count.
+    pub fn holders_in_copy(
+        &self,
+        stream: &str,
+        label: &Holders,
+        held: &Context,
+    ) -> Option<Holders> {
+        let applies = |name: &str| covers(name, category(stream));
+        self.latest.iter().find(|(name, (_, by, _))| applies(name) && !held.covers_dot(by))?;
+        let past = self.ever().filter(|(name, holders)| applies(name) && label.is_within(holders));
+        let past = past.map(|(_, holders)| holders.clone());
+        past.reduce(|all, next| all.intersection(&next).expect("both have the label's regions"))
+    }
+
     /// Checks that a region holds the new payloads of a stream or category.
     ///
     /// # Errors
@@ -111,7 +129,7 @@ impl Rules {
     }
 
     /// Returns the event that has set or removed a rule.
-    pub(crate) fn changed_by(&self, name: &str) -> Option<&Dot> {
+    pub fn changed_by(&self, name: &str) -> Option<&Dot> {
         self.latest.get(name).map(|(_, dot, _)| dot)
     }
 

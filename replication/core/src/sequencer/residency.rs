@@ -137,13 +137,14 @@ impl Sequencer {
                 return Err(not_now("events", problem));
             }
             let common = ruled.try_fold(first.clone(), |all, (_, next)| all.intersection(next));
+            let is_kept = may_keep && !is_copy(&event.stream, &event.kind);
+            let common = common.or_else(|| is_kept.then(|| self.own.region.clone().into()));
             let mut holders = common.ok_or_else(|| {
                 not_now("events", "have residency rules without a common holder".to_owned())
             })?;
             if !holders.contains(&self.own.region) {
                 // A commit cannot be refused, and this region has had its payloads since before the rule.
-                let kept = (may_keep && !is_copy(&event.stream, &event.kind))
-                    .then(|| with(&holders, &self.own.region));
+                let kept = is_kept.then(|| with(&holders, &self.own.region));
                 holders = kept.ok_or(Withheld { stream: stream.to_owned(), holders })?;
             }
             residents.push((nth, holders));

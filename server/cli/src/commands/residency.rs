@@ -83,7 +83,7 @@ pub async fn run(command: Command) -> Result<Exit> {
     };
     let Err(error) = done else { return Ok(Exit::Done) };
     match error.downcast::<ResidencyError>()? {
-        ResidencyError::Refused(error) => Err(explain(error).context("nothing was changed")),
+        ResidencyError::Refused(error) => Err(explain(error)),
         unknown @ ResidencyError::Unknown(_) => {
             eprintln!("error: {}; run the command again", clean(&unknown.to_string()));
             Ok(Exit::Unknown)
@@ -94,8 +94,9 @@ pub async fn run(command: Command) -> Result<Exit> {
 async fn set(args: &Set) -> Result<()> {
     let client = args.connect.client().await?;
     let regions = args.regions.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
-    let set = client.set_residency(&args.category, regions).keep_existing(args.keep_existing).await;
-    let unconfirmed = match set {
+    let set =
+        || client.set_residency(&args.category, regions.clone()).keep_existing(args.keep_existing);
+    let unconfirmed = match set().await {
         // The command can wait for longer than a call.
         Err(ResidencyError::Unknown(why @ ReadError::Unconfirmed(_))) => Some(why),
         set => set.map(|()| None)?,
@@ -111,6 +112,10 @@ async fn set(args: &Set) -> Result<()> {
         }
         sleep(LOOK_EVERY).await;
     };
+    if unconfirmed.is_some() && rule.is_confirmed() {
+        // Only now can the node tell if a region has written without the rule.
+        set().await?;
+    }
     println!("{}", if args.json { harmless(&as_json(&rule).to_string()) } else { as_text(&rule) });
     if args.no_wait || rule.is_confirmed() {
         return Ok(());

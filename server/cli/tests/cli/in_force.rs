@@ -76,6 +76,28 @@ async fn no_payload_leaks_right_after_a_residency_rule_and_a_plain_read_does_not
     assert!(shown.contains("withheld") && !shown.contains("Ada"), "{shown}");
 }
 
+#[tokio::test]
+async fn a_rule_is_not_confirmed_over_a_payload_that_a_cut_off_region_has_written() {
+    let (_dir, [eu, us], link) = two_linked_regions();
+    let client = client("eu", &eu);
+    agree(&eu);
+    link.cut();
+    for category in ["patient", "visit"] {
+        let set = client.set_residency(category, ["us"]).await;
+        assert!(matches!(&set, Err(ResidencyError::Unknown(why)) if names_us(why)), "{set:?}");
+    }
+    at(&us, r#"append patient-1 Named --data "Ada""#);
+    link.heal();
+    agree(&eu);
+    at(&us, r#"append visit-1 Came --data "Ada""#);
+
+    refused(&eu, "residency set patient us", "us has written to patient-1 before it got the rule");
+    at(&eu, "residency set visit us");
+    at(&eu, "residency set patient us --keep-existing");
+    at(&eu, "residency set patient us");
+    assert_eq!(client.delete("patient-1").await.unwrap().regions, 2);
+}
+
 #[test]
 fn a_region_that_is_cut_off_deletes_nothing_that_a_new_policy_keeps() {
     let (_dir, [eu, us], link) = two_linked_regions();

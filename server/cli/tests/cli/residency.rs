@@ -1,5 +1,7 @@
 //! Data residency for operators: the commands of docs/manage-data/data-residency.md, and the loss of holders.
 
+use crate::groups::client;
+use anabranch_client::event;
 use std::fs;
 
 use anabranch_server::utc::utc;
@@ -68,6 +70,25 @@ fn the_payload_of_a_timer_keeps_its_holders_under_a_wider_rule_and_without_one()
         shows(&eu, &format!("read --stream {category}-1"), "secret");
         agree(&eu);
         refused(&us, &format!("read --stream {category}-1"), "holders: eu");
+    }
+}
+
+#[tokio::test]
+async fn a_prepared_payload_keeps_its_holders_under_a_wider_rule_and_without_one() {
+    let (_dir, [eu, us]) = started(["eu", "us"]);
+    let writer = client("eu", &eu);
+    for (category, change) in [("wider", "set wider eu,us"), ("freed", "remove freed")] {
+        at(&eu, &format!("residency set {category} eu"));
+        let (resident, plain) = (format!("{category}-1"), format!("plain-{category}"));
+        let events = [(&resident, "secret"), (&plain, "public")];
+        let events = events.map(|(stream, data)| (stream, event("Named").payload(data)));
+        writer.prepare(category, events).await.unwrap();
+        at(&eu, &format!("residency {change}"));
+        at(&us, &format!("transactions commit {category}"));
+        agree(&eu);
+        shows(&eu, &format!("read --stream {resident}"), "secret");
+        shows(&us, &format!("read --stream {plain}"), "public");
+        refused(&us, &format!("read --stream {resident}"), "holders: eu");
     }
 }
 

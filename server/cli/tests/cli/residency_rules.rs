@@ -30,6 +30,9 @@ fn a_rule_names_what_it_comes_too_late_for() {
     refused(eu, "residency set late us", "can be read nowhere");
     let back = try_at(eu, "residency set late eu").unwrap_err();
     assert!(back.contains("late-1 has events already") && !back.contains("nowhere"), "{back}");
+    at(eu, "homes declare due eu --wait=60");
+    at(eu, "append due-1 Due --timer far --delay 1d");
+    refused(eu, "residency set due eu", "due-1 has the timer far already");
     at(eu, "residency remove late");
     refused(eu, "residency set l* us", "can be read nowhere");
 }

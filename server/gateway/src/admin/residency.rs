@@ -1,5 +1,7 @@
 //! Residency rules.
 
+mod overtaken;
+
 use std::sync::Arc;
 
 use anabranch_core::aggregate::Definition;
@@ -11,7 +13,7 @@ use anabranch_core::kafka::topic_stream;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::residency::{Holders, Rule, Rules};
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Context, EventView, Refusal, Region, RegionName};
+use anabranch_core::{Context, EventView, Refusal, Region, RegionName, timer};
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
@@ -34,14 +36,23 @@ impl Admin {
         let rule =
             Rule::set(&self.gateway.name("category", category)?, &regions).map_err(Failed::from)?;
         let seen = self.gateway.await_session_in_all(session_token).await?;
+        let mut checked = Vec::new();
         for shard in self.gateway.shards().iter() {
+            let frontier = shard.state().frontier();
             let change = shard.state().region(|region| Change::checked(region, &rule))?;
             change.check_definitions(shard, &call).await?;
             if !keep_existing {
                 change.check_earlier_events(shard, &call, &rule.category).await?;
+                // This call may repeat one that has ended before all regions had the rule.
+                overtaken::check(shard, &call, &rule, None).await?;
+                checked.push((shard, frontier));
             }
         }
-        self.change_residency(call, seen, &rule).await
+        let changed = self.change_residency(call.clone(), seen, &rule).await?;
+        for (shard, frontier) in checked {
+            overtaken::check(shard, &call, &rule, Some(frontier)).await?;
+        }
+        Ok(changed)
     }
 
     /// Removes a residency rule.
@@ -221,8 +232,7 @@ impl Change {
     /// Returns true if the change excludes a further region from a stream. That may be a region that joins later.
     fn narrows(&self, stream: &str) -> bool {
         self.after.holders(stream).is_some_and(|after| {
-            let is_wider = |before: &Holders| before.regions().any(|name| !after.contains(&name));
-            self.before.holders(stream).is_none_or(is_wider)
+            self.before.holders(stream).is_none_or(|before| !before.is_within(after))
         })
     }
 
@@ -251,10 +261,18 @@ impl Change {
             let listing = state.region(Region::listing);
             let has_payloads =
                 |stream: &str| !state.region(|region| counts_partitions(region, stream));
+            let prefix = name.trim_end_matches('*');
             let written = listing
-                .within(name.trim_end_matches('*'))
+                .within(prefix)
                 .find(|(stream, _)| self.narrows(stream) && has_payloads(stream));
-            Ok(written.map(|(stream, _)| format!("{stream:.80} has events already")).or(open))
+            let timers = [timer::PREFIX, prefix].concat();
+            let scheduled = listing.within(&timers).find_map(|(records, _)| {
+                let (stream, id) = timer::parts(&records)?;
+                (id != timer::ANY && self.narrows(stream))
+                    .then(|| format!("{stream:.80} has the timer {id:.80} already"))
+            });
+            let written = written.map(|(stream, _)| format!("{stream:.80} has events already"));
+            Ok(written.or(scheduled).or(open))
         });
         let Some(found) = found.await.map_err(|error| of_read(error.into()))? else {
             return Ok(());
@@ -269,7 +287,7 @@ impl Change {
     /// Describes a prepare or staged batch that takes payloads to a region which the rule `name` excludes.
     fn too_late_for(&self, name: &str, copy: &EventView, streams: &[String]) -> Option<String> {
         let holders = self.after.named(name)?;
-        if copy.holders().is_some_and(|has| has.regions().all(|one| holders.contains(&one))) {
+        if copy.holders().is_some_and(|has| has.is_within(holders)) {
             return None;
         }
         let transaction = copy.stream.split_once('-')?.1;

@@ -30,7 +30,7 @@ use anabranch_views::read::Target;
 use tokio::time::{Instant, sleep};
 
 use super::carry::{Fence, HOPS_MAX};
-use super::residency::check_holders;
+use super::residency::{check_holders, take_holders};
 use super::retry::{Sent, take_recovered_ids};
 use super::rights::may_ask;
 use super::validate::check;
@@ -150,18 +150,19 @@ impl Appends {
         let appending = async {
             let to = destination(&append.submission, call.shard, self.gateway.shards().count())?;
             let confirmation = self.confirmation_of(&call, &append);
-            let appended = match to {
+            let mut appended = match to {
                 Destination::One(shard) => self.admit(shard, call, append, span.as_ref()).await?,
                 Destination::Every => {
                     Box::pin(self.append_to_every_shard(call, append, span.as_ref())).await?
                 }
             };
-            if let Some(confirmation) = confirmation
-                && let Err(why) =
-                    self.await_in_force(confirmation, to, &appended.token.context).await
-            {
-                let appended = Box::new(Appended { regions: why.reached, ..appended });
-                return Err(AppendError::Unconfirmed { why, appended }.into());
+            let Some(confirmation) = confirmation else { return Ok(appended) };
+            match self.await_in_force(confirmation, to, &appended.token.context).await {
+                Ok(reached) => appended.regions = appended.regions.max(reached),
+                Err(why) => {
+                    let appended = Box::new(Appended { regions: why.reached, ..appended });
+                    return Err(AppendError::Unconfirmed { why, appended }.into());
+                }
             }
             Ok(appended)
         };
@@ -209,6 +210,8 @@ impl Appends {
         let deadline = began + with_margin(call.within.unwrap_or(settings.append_within));
         if !call.is_checked {
             call.pass.sign_groups(&mut append.submission.request.events);
+        } else if append.submission.is_commit() && (call.is_forwarded || call.hops > 0) {
+            take_holders(&mut append.submission)?;
         }
         let checked = check(&append, limits)?;
         let held = call.pass.account.take(checked.weight)?;

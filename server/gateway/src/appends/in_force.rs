@@ -36,7 +36,7 @@ impl Appends {
         Some(Confirmation { reach, deadline: Instant::now() + wait })
     }
 
-    /// Waits until enough regions hold the `written` events of some shards.
+    /// Waits until enough regions hold the `written` events of some shards, and returns their number.
     ///
     /// # Errors
     /// The regions that are missing at the deadline.
@@ -46,7 +46,8 @@ impl Appends {
         Confirmation { reach, deadline }: Confirmation,
         to: Destination,
         written: &Context,
-    ) -> Result<(), Unconfirmed> {
+    ) -> Result<u32, Unconfirmed> {
+        let mut reached = Vec::new();
         let shards = self.gateway.shards().iter();
         for shard in
             shards.filter(|one| [Destination::Every, Destination::One(one.id())].contains(&to))
@@ -56,12 +57,15 @@ impl Appends {
             loop {
                 applied.borrow_and_update();
                 let checked = shard.state().region(|region| region.check_in_force(reach, &written));
-                let Err(unconfirmed) = checked else { break };
+                let unconfirmed = match checked {
+                    Ok(regions) => break reached.push(regions),
+                    Err(unconfirmed) => unconfirmed,
+                };
                 if !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(()))) {
                     return Err(unconfirmed);
                 }
             }
         }
-        Ok(())
+        Ok(reached.into_iter().min().unwrap_or(1))
     }
 }

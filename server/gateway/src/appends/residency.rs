@@ -1,10 +1,39 @@
 //! Checks of an append against the residency rules, besides those of the sequencer.
 
 use anabranch_core::refusal::Invalid;
-use anabranch_core::{Refusal, RegionName, groups};
+use anabranch_core::residency::Holders;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::{Refusal, Region, RegionName, groups};
 use anabranch_shard::Shard;
 
+use super::validate::HOLDERS_KEY;
 use crate::Append;
+
+/// Keeps the payloads of a commit within the holders that they `had` in their copy, which gets the name of a stream.
+pub(crate) fn keep_holders(
+    region: &Region,
+    commit: &mut Submission,
+    had: impl Fn(&str) -> Option<Holders>,
+) {
+    // A node of an earlier release would refuse the commit when it is passed on.
+    if region.has_safe_defaults() {
+        let events = (0..).zip(&commit.request.events).filter(|(_, one)| !one.is_of_the_store());
+        commit
+            .earlier_holders
+            .extend(events.filter_map(|(nth, one)| Some((nth, had(&one.stream)?))));
+    }
+}
+
+/// Takes the earlier holders out of the metadata, in which another node has passed them on.
+pub(crate) fn take_holders(submission: &mut Submission) -> Result<(), Invalid> {
+    for (nth, event) in (0..).zip(&mut submission.request.events) {
+        if let Some(text) = event.metadata.remove(HOLDERS_KEY) {
+            let wrong = |_| Invalid::new("events.metadata", "has `$holders` without regions", 0, 0);
+            submission.earlier_holders.insert(nth, text.parse().map_err(wrong)?);
+        }
+    }
+    Ok(())
+}
 
 /// Refuses to carry an append to a region that may not hold its payloads.
 pub(crate) fn check_receiver(

@@ -18,6 +18,7 @@ use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::revisions;
 use bytes::Bytes;
 
+use super::residency::keep_holders;
 use super::subjects;
 use super::validate::{at_most, check, check_group};
 use crate::{Append, AppendError, Appended, Appends, Attempt, Call, Failed, Pass, wire};
@@ -202,13 +203,15 @@ impl Appends {
             )
             .into());
         }
-        match self
-            .submit(
-                call.checked().to(shard),
-                Append { seen, ..decided(stream, prepare.revision, kind, events).into() },
-            )
-            .await
-        {
+        let mut submission = decided(stream, prepare.revision, kind, events);
+        if let Some(label) = prepare.event.holders() {
+            let held = prepare.held();
+            shard.state().region(|region| {
+                let had = |stream: &str| region.residency().holders_in_copy(stream, &label, &held);
+                keep_holders(region, &mut submission, had);
+            });
+        }
+        match self.submit(call.checked().to(shard), Append { seen, ..submission.into() }).await {
             Ok(appended) => Ok(appended.token.context),
             Err(failed)
                 if matches!(*failed.error, AppendError::Refused(Refusal::WrongRevision { .. })) =>

@@ -33,6 +33,7 @@ use super::question::{Question, Reply, question, tell_groups};
 use super::{
     Coordinator, Open, Trouble, asking_region, is_on_standby, pass_of, spread, unfinished,
 };
+use crate::appends::residency::keep_holders;
 use crate::topics::once::{Retry, Writer};
 use crate::topics::produce::{producer_id, submission};
 use crate::topics::residency::NOT_HELD;
@@ -360,6 +361,7 @@ async fn copy_page(
         let tag = copy_tag(&staging, &stream, page);
         let mut copies = submission(None, events);
         copies.expectations.extend(mark.clone());
+        log.region(|region| keep_holders(region, &mut copies, |_| holders.clone()));
         async move {
             let written = if planted::is(Bug::KafkaCommitCopiedTwice) {
                 writer.append(copies.into()).await
