@@ -7,6 +7,7 @@ use anabranch_client::{
     AppendError, Client, Comparison, DefineError, Doubt, Expect, Invalid, Operation, ReadError,
     Refusal, event,
 };
+use anabranch_proto::convert::beyond;
 use anabranch_proto::convert::{invalid, refused};
 use anabranch_proto::v1;
 use anabranch_proto::v1::condition;
@@ -78,7 +79,7 @@ async fn operations_that_are_refused_were_not_written_unless_they_repeat_others(
     let counter = client.counter("stock-1", "n");
     let refuse = |status| node.script.lock().aggregates.prepares.push_back(status);
 
-    refuse(invalid("operations[0]", "field \"n\" is not in the definition", 0, 0));
+    refuse(invalid("operations[0]", "field \"n\" is not in the definition"));
     let error = counter.add(1).await.unwrap_err();
     assert!(error.is_refused());
     let Some(Refusal::Invalid(Invalid { field, .. })) = error.refusal() else { panic!("{error}") };
@@ -147,7 +148,7 @@ async fn errors_of_reads_name_the_problem() {
     let ReadError::NoDefinition { category } = &error else { panic!("{error}") };
     assert_eq!(category, "stock");
 
-    answer(Err(invalid("session_token", "is no token", 0, 0)));
+    answer(Err(invalid("session_token", "is no token")));
     let error = client.aggregate("stock-1").get().await.unwrap_err();
     assert_eq!(error.to_string(), "session_token: is no token");
 
@@ -343,7 +344,7 @@ async fn a_definition_is_declared_again_until_it_is_answered_and_counts_once() {
     assert_eq!((&*defined.category, defined.version, defined.repeated), ("stock", 1, true));
     assert_eq!(client.session().token(), token(&[("us", 1)]), "the next read includes it");
 
-    let taken = invalid("definition.version", "is 1, and version 2 of stock is there", 2, 1);
+    let taken = beyond("definition.version", "is 1, and version 2 of stock is there", 2, 1);
     node.script.lock().aggregates.defines.push_back(taken);
     let error = client.define("{}").await.unwrap_err();
     let DefineError::Refused(ReadError::Invalid { field, .. }) = &error else { panic!("{error}") };

@@ -209,7 +209,7 @@ fn read<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::convert::{invalid, refusal_of};
+    use crate::convert::{beyond, refusal_of};
 
     #[test]
     fn an_append_and_its_result_are_read_back() {
@@ -223,7 +223,7 @@ mod tests {
         let read = read_appended(appended(Ok(response.clone()))).unwrap();
         assert_eq!(read.unwrap(), response);
 
-        let status = invalid("events", "is empty", 7, 0);
+        let status = beyond("events", "is empty", 7, 0);
         let read = read_appended(appended(Err(status.clone()))).unwrap().unwrap_err();
         assert_eq!((read.code(), read.message()), (status.code(), status.message()));
         assert_eq!(refusal_of(&read), refusal_of(&status));

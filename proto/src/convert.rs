@@ -28,7 +28,8 @@ mod transport;
 pub use held::held;
 pub use outcome::{LEADER, LINEARIZABLE, REGION, TRACEPARENT};
 pub use refusal::{
-    REFUSAL_TYPE_URL, invalid, invalid_as, read_refusal, refusal_of, refusal_status, refused,
+    REFUSAL_TYPE_URL, beyond, invalid, invalid_as, read_refusal, refusal_of, refusal_status,
+    refused,
 };
 pub use status::{Role, part_for_people, shard_count, status_of_all, whole_status};
 pub use transport::{cause, never_sent, sources, with_remedy};

@@ -72,7 +72,12 @@ pub fn refusal_of(status: &Status) -> Option<v1::Refusal> {
 }
 
 /// Returns the status for a request whose `field` is wrong: INVALID_ARGUMENT.
-pub fn invalid(field: &str, problem: &str, limit: u64, actual: u64) -> Status {
+pub fn invalid(field: &str, problem: &str) -> Status {
+    invalid_as(Code::InvalidArgument, field, problem, 0, 0)
+}
+
+/// Returns the same status for a field whose `actual` number is on the wrong side of a `limit`.
+pub fn beyond(field: &str, problem: &str, limit: u64, actual: u64) -> Status {
     invalid_as(Code::InvalidArgument, field, problem, limit, actual)
 }
 
@@ -84,7 +89,7 @@ pub fn invalid_as(code: Code, field: &str, problem: &str, limit: u64, actual: u6
 
 impl From<ConvertError> for Status {
     fn from(error: ConvertError) -> Self {
-        invalid(error.field, &error.problem.to_string(), 0, 0)
+        invalid(error.field, &error.problem.to_string())
     }
 }
 

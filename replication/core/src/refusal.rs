@@ -349,7 +349,12 @@ pub struct Invalid {
 }
 
 impl Invalid {
-    /// Says what is wrong with a field. `limit` and `actual` are 0 if no number is involved.
+    /// Says what is wrong with a field, if no number is involved.
+    pub fn of(field: impl Into<String>, problem: impl Into<String>) -> Self {
+        Self::new(field, problem, 0, 0)
+    }
+
+    /// Says what is wrong with a field, with the limit that applies and the actual number.
     pub fn new(
         field: impl Into<String>,
         problem: impl Into<String>,

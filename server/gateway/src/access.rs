@@ -17,16 +17,15 @@ mod log_in;
 mod pass;
 mod quota;
 
-pub use log_in::{Credentials, check_password};
-pub use pass::Pass;
-pub use quota::{Taken, Usage};
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_login::Tokens;
+pub use log_in::{Credentials, check_password};
+pub use pass::Pass;
+pub use quota::{Taken, Usage};
 
 use super::Gateway;
 

@@ -8,8 +8,6 @@ mod inserted;
 mod operating;
 mod reading;
 
-pub(crate) use defaults::check_losers_chosen;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,14 +17,17 @@ use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::{Context, SessionToken};
-use anabranch_proto::convert::{invalid, refusal_status};
+use anabranch_proto::convert::{beyond, invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_shard::Shard;
 use anabranch_views::aggregates::{AggregateError, Page, Parts};
 use anabranch_views::pace::Pace;
 use anabranch_views::read::Target;
 use bytes::Bytes;
+pub(crate) use defaults::check_losers_chosen;
 use futures_util::stream::{self, BoxStream};
+pub(crate) use inserted::Insertions;
+use reading::{Reading, wire};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -36,9 +37,6 @@ use super::refusal::{of_aggregate, write_lost};
 use crate::admin::rules::in_each;
 use crate::reads::reading::covering;
 use crate::{Call, Gateway, Shards, seen_in};
-use reading::{Reading, wire};
-
-pub(crate) use inserted::Insertions;
 
 /// Number of aggregates that are read at once.
 const READ_AT_ONCE: usize = 200;
@@ -67,7 +65,7 @@ impl Aggregates {
         let message = &request;
         let sent = defining::read(&message.definition)?;
         call.check(&Verb::Declare.on(Streams::Category(sent.definition.category.clone())))?;
-        let first = self.gateway.shards().first();
+        let first = self.gateway.first_shard();
         self.gateway
             .await_session(first, message.session_token.clone(), message.deadline_ms)
             .await?;
@@ -101,7 +99,7 @@ impl Aggregates {
         // Each definition, with the number of shards that serve it.
         let mut all: Vec<(v1::DefinitionStatus, u16)> = Vec::new();
         for shard in shards.iter() {
-            position += shard.state().region(|region| region.position());
+            position += shard.region(|region| region.position());
             shard.aggregates().catch_up().await;
             let of = shard.clone();
             for mut status in
@@ -115,7 +113,7 @@ impl Aggregates {
                 }
                 let name = &status.definition.category;
                 // A bad event tells something about its payload.
-                if shard.state().region(|region| via.is_excluded(region.residency(), name)) {
+                if shard.region(|region| via.is_excluded(region.residency(), name)) {
                     let settled = status.settled.iter_mut().map(|settled| &mut settled.tally);
                     for tally in settled.chain([&mut status.tally]) {
                         tally.bad = 0;
@@ -402,16 +400,16 @@ async fn next_of_all(
 fn selection(definition: &Definition, select: &[String], top: u32) -> Result<Selection, Status> {
     if select.len() > SELECTED_MAX {
         let problem = format!("has {} parts, at most {SELECTED_MAX} are allowed", select.len());
-        return Err(invalid("select", &problem, SELECTED_MAX as u64, select.len() as u64));
+        return Err(beyond("select", &problem, SELECTED_MAX as u64, select.len() as u64));
     }
     let mut selection = Selection::default();
     for (nth, (field, path)) in
         select.iter().map(|part| Selection::split(definition, part)).enumerate()
     {
-        let wrong = |problem: String| invalid(&format!("select[{nth}]"), &problem, 0, 0);
+        let wrong = |problem: String| invalid(&format!("select[{nth}]"), &problem);
         selection.add(definition, field, &path).map_err(wrong)?;
     }
-    selection.with_top(definition, top as usize).map_err(|problem| invalid("top", &problem, 0, 0))
+    selection.with_top(definition, top as usize).map_err(|problem| invalid("top", &problem))
 }
 
 fn refused(error: AggregateError) -> Status {

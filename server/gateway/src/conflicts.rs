@@ -50,10 +50,9 @@ impl Conflicts {
     #[anabranch_base::boxed]
     pub async fn list(
         &self,
-        call: Call,
+        Call { pass, .. }: Call,
         request: v1::ListConflictsRequest,
     ) -> Result<v1::ListConflictsResponse, Status> {
-        let pass = Arc::clone(&call.pass);
         let query = Query {
             target: self.whose(&pass, request.category, request.stream)?,
             order: read_order("order", request.order)?,
@@ -75,16 +74,15 @@ impl Conflicts {
     #[anabranch_base::boxed]
     pub async fn subscribe(
         &self,
-        call: Call,
+        Call { pass, .. }: Call,
         request: v1::SubscribeConflictsRequest,
     ) -> Result<BoxStream<'static, Result<v1::ListConflictsResponse, Status>>, Status> {
-        let pass = Arc::clone(&call.pass);
         let shards = self.gateway.shards();
         let order = read_order("order", request.order)?;
         let mut after = cursor(request.after, request.order)?;
         if request.from_now {
             if after.is_some() {
-                return Err(invalid("from_now", "is not for a subscription with a cursor", 0, 0));
+                return Err(invalid("from_now", "is not for a subscription with a cursor"));
             }
             let now = after.insert(Cursor::start(order));
             for shard in shards.iter() {
@@ -141,7 +139,7 @@ impl Conflicts {
         let category = self.gateway.name("category", message.category.clone())?;
         call.check(&Verb::Declare.on(Streams::Category(category.clone())))?;
         let policy = policy(&message.policy, &message.regions)?;
-        check_policy_name(self.gateway.shards().first(), &category, &policy)?;
+        check_policy_name(self.gateway.first_shard(), &category, &policy)?;
         let set_in = |shard| {
             let (call, request, policy) = (&call, &request, &policy);
             let set = move |end| self.set_policy_in(shard, call, request, policy.clone(), end);
@@ -156,10 +154,9 @@ impl Conflicts {
     #[anabranch_base::boxed]
     pub async fn policies(
         &self,
-        call: Call,
+        Call { pass, .. }: Call,
         request: v1::PoliciesRequest,
     ) -> Result<v1::PoliciesResponse, Status> {
-        let pass = Arc::clone(&call.pass);
         let order = read_order("order", request.order)?;
         let wanted = |category: &str| {
             // An administrator also gets the conflicts of system streams in the list.
@@ -299,7 +296,7 @@ impl Conflicts {
             (false, true) => Target::Category(self.gateway.name("category", category)?),
             (true, false) => Target::Stream(self.gateway.name("stream", stream)?),
             (false, false) => {
-                return Err(invalid("stream", "is given beside a category: one of them", 0, 0));
+                return Err(invalid("stream", "is given beside a category: one of them"));
             }
         };
         pass.check_some(&Verb::Read.on(target.streams())).map_err(refusal_status)?;
@@ -484,7 +481,7 @@ impl Feed {
 fn check_policy_name(shard: &Shard, name: &str, policy: &Policy) -> Result<(), Status> {
     crate::reads::check_category(name)?;
     let decides = class::is_pattern(name) && *policy != Policy::KeepAll;
-    if decides && !shard.state().region(Region::has_safe_defaults) {
+    if decides && !shard.region(Region::has_safe_defaults) {
         let problem =
             "is a pattern, which can only have keep-all until `anabranch upgrade finalize`";
         return Err(precondition("category", problem, 0, 0));
@@ -531,7 +528,7 @@ async fn check_winner(shard: &Shard, stream: &str, winner: &Dot) -> Result<(), S
     let state = shard.state().clone();
     let dot = winner.clone();
     let name = stream.to_owned();
-    let held = shard.state().region(|region| region.frontier().covers_dot(winner));
+    let held = shard.region(|region| region.frontier().covers_dot(winner));
     let of_stream = move || {
         let slices = state.store().read_origin(&dot.origin, dot.seq, 1)?;
         let mut events = slices.iter().flat_map(|slice| slice.bundle().events());
@@ -553,10 +550,10 @@ async fn check_winner(shard: &Shard, stream: &str, winner: &Dot) -> Result<(), S
 
 fn policy(name: &str, names: &[String]) -> Result<Policy, Status> {
     let region = |name: &String| {
-        RegionName::new(name).map_err(|error| invalid("regions", &error.to_string(), 0, 0))
+        RegionName::new(name).map_err(|error| invalid("regions", &error.to_string()))
     };
     let regions = names.iter().map(region).collect::<Result<Vec<_>, _>>()?;
-    Policy::named(name, regions).map_err(|error| invalid("policy", &error.to_string(), 0, 0))
+    Policy::named(name, regions).map_err(|error| invalid("policy", &error.to_string()))
 }
 
 fn regions(policy: &Policy) -> Vec<String> {
@@ -570,10 +567,9 @@ fn cursor(after: Bytes, order: i32) -> Result<Option<Cursor>, Status> {
     if after.is_empty() {
         return Ok(None);
     }
-    let cursor =
-        Cursor::decode(after).map_err(|error| invalid("after", &error.to_string(), 0, 0))?;
+    let cursor = Cursor::decode(after).map_err(|error| invalid("after", &error.to_string()))?;
     if cursor.order != read_order("order", order)? {
-        return Err(invalid("after", "a cursor of one order does not go on in the other", 0, 0));
+        return Err(invalid("after", "a cursor of one order does not go on in the other"));
     }
     Ok(Some(cursor))
 }

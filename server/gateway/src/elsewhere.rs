@@ -7,9 +7,6 @@
 mod table;
 mod via;
 
-pub(crate) use table::METHODS;
-pub use via::Via;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,8 +20,10 @@ use anabranch_shard::{COMPARE_HEADS, Heads, LAST_RECEIVED, Shard};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+pub(crate) use table::METHODS;
 use tokio::time::timeout;
 use tonic::Status;
+pub use via::Via;
 
 use super::refusal::withheld;
 use crate::appends::transactions::DECIDE;
@@ -51,7 +50,7 @@ impl Gateway {
     ) -> Result<Bytes, Status> {
         let told = request.metadata().get(REGION).and_then(|name| name.to_str().ok());
         let region = RegionName::new(told.unwrap_or_default())
-            .map_err(|error| invalid(REGION, &error.to_string(), 0, 0))?;
+            .map_err(|error| invalid(REGION, &error.to_string()))?;
         let mut way = Way {
             within: within(request.metadata()).unwrap_or(WITHIN_DEFAULT),
             may_pass_on: !was_forwarded(request.metadata()),
@@ -88,15 +87,14 @@ impl Gateway {
         let way = Way { within, may_pass_on: true, may_relay: false };
         // Guests and sealed regions only read.
         if (call.method == COORDINATE || call.method == DECIDE)
-            && !self.shard_of_access().state().region(|region| region.regions().contains(from))
+            && !self.region(|region| region.regions().contains(from))
         {
             return Err(Status::unavailable(format!("region {from} is not a member")));
         }
         let region = if call.region.is_empty() {
             self.identity().region().clone()
         } else {
-            RegionName::new(&call.region)
-                .map_err(|error| invalid("region", &error.to_string(), 0, 0))?
+            RegionName::new(&call.region).map_err(|error| invalid("region", &error.to_string()))?
         };
         let pass = self.access().pass_of_node(Caller::Region(from.clone()), &call.user);
         let via = format!("{},{from}", call.via);
@@ -117,7 +115,7 @@ impl Gateway {
         }
         if call.method == LAST_RECEIVED {
             let origin = Origin::decode(&mut Reader::new(call.message.clone()))
-                .map_err(|error| invalid("origin", &error.to_string(), 0, 0))?;
+                .map_err(|error| invalid("origin", &error.to_string()))?;
             let shard = self.shards().get(origin.shard)?;
             return match self.ask_region(shard, region, &call, way).await? {
                 Routed::Answered(answer) => Ok(answer),

@@ -4,8 +4,6 @@
 
 mod linearizable;
 
-pub use linearizable::is_linearizable;
-
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -16,6 +14,7 @@ use anabranch_proto::convert::{refusal_status, refused};
 use anabranch_proto::v1::refusal::{NotMember, Reason};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
+pub use linearizable::is_linearizable;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 

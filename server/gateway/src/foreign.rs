@@ -20,7 +20,7 @@ impl Gateway {
     pub async fn check_installation(&self, field: &str, seen: &Context) -> Result<(), Refusal> {
         for (origin, _) in seen.iter().filter(|(_, seq)| *seq > Seq(0)) {
             let Ok(shard) = self.shards().get(origin.shard) else { continue };
-            let Some(regions) = shard.state().region(|region| witnesses(region, origin)) else {
+            let Some(regions) = shard.region(|region| witnesses(region, origin)) else {
                 continue;
             };
             let asking = Box::pin(self.is_unknown_in(shard, &regions, origin));
@@ -29,7 +29,7 @@ impl Gateway {
                     "is not this one, where no region knows {origin}; begin a new session, or rebuild the read model"
                 );
                 let field = format!("{field}.installation");
-                return Err(Refusal::NotNow(Invalid::new(field, problem, 0, 0)));
+                return Err(Refusal::NotNow(Invalid::of(field, problem)));
             }
         }
         Ok(())
@@ -44,14 +44,14 @@ impl Gateway {
                     Heads::decode(answer).is_ok_and(|theirs| !theirs.has(origin))
                 }
                 Ok(Routed::Here(_)) => {
-                    let leads = shard.raft().leadership().borrow().ready;
+                    let leads = shard.leads();
                     leads && shard.raft().is_in_touch()
                 }
                 Err(_) => false,
             }
         });
         !join_all(denials).await.contains(&false)
-            && shard.state().region(|region| witnesses(region, origin)).as_deref() == Some(regions)
+            && shard.region(|region| witnesses(region, origin)).as_deref() == Some(regions)
     }
 }
 

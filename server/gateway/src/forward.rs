@@ -12,6 +12,7 @@ use anabranch_base::traces::TraceParent;
 use anabranch_core::ShardId;
 use anabranch_proto::convert::TRACEPARENT;
 use anabranch_shard::Shard;
+pub(crate) use shown::once_shown;
 use tokio::time::Instant;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Extensions, Request, Status};
@@ -19,8 +20,6 @@ use tonic::{Extensions, Request, Status};
 use super::route::{Ask, decoded};
 use super::{Append, Appended, Call, Failed, Gateway, wire};
 use crate::Pass;
-
-pub(crate) use shown::once_shown;
 
 /// Key of the request metadata that counts the regions that a request was carried to.
 pub const HOPS: &str = "anabranch-hops";

@@ -27,7 +27,7 @@ use anabranch_core::groups::{
 use anabranch_core::names::Categories;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Cursor, Dot, Event, Refusal, RegionName, SessionToken};
-use anabranch_proto::convert::{invalid, refusal_status, required};
+use anabranch_proto::convert::{beyond, invalid, refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_group_request::{Change as Asked, Parked};
 use anabranch_proto::v1::group_start::From;
@@ -84,16 +84,10 @@ impl Groups {
         check_member(&call.pass, settings)?;
         let seen = self.gateway.await_session_in_all(session_token.clone()).await?;
         // A group that exists stays where it is.
-        if self
-            .gateway
-            .shards()
-            .first()
-            .state()
-            .region(|region| region.groups().named(name).is_err())
-        {
+        if self.gateway.region(|region| region.groups().named(name).is_err()) {
             self.check_start(&call.pass, name, settings, start.as_ref()).await?;
             if !count_losers {
-                check_group_gets_none(self.gateway.shards().first(), settings).await?;
+                check_group_gets_none(self.gateway.first_shard(), settings).await?;
             }
         }
         let home =
@@ -102,7 +96,7 @@ impl Groups {
         for shard in self.gateway.shards().iter() {
             after.merge(&self.place(shard, start.clone().unwrap_or_default()).await?);
         }
-        let first = self.gateway.shards().first();
+        let first = self.gateway.first_shard();
         let fits = |known: &Settings| history::fits(known, settings, &asked);
         let has_fitted = history::has_fitted(first, name, fits).await?;
         let start = |region: &Region| match region.groups().named(name) {
@@ -119,7 +113,7 @@ impl Groups {
         let mut created =
             self.write_record(first, call, name, (attempt, false), seen.clone(), start).await;
         // Another region may have created the group meanwhile.
-        if created.is_err() && first.state().region(|region| region.groups().named(name).is_ok()) {
+        if created.is_err() && first.region(|region| region.groups().named(name).is_ok()) {
             created = self.write_record(first, call, name, (attempt, false), seen, start).await;
         }
         self.copy_group(call, name, created?).await
@@ -158,8 +152,7 @@ impl Groups {
             return self.update_group(call, name, update, attempt, seen).await;
         }
         let is_concerned = |shard: &&Shard| {
-            let concerns =
-                |asked| shard.state().region(|region| concerns(shard, region, name, asked));
+            let concerns = |asked| shard.region(|region| concerns(shard, region, name, asked));
             change.as_ref().is_some_and(concerns)
         };
         let mut concerned: Vec<_> = shards.of_rules().filter(is_concerned).collect();
@@ -170,13 +163,11 @@ impl Groups {
         // A reset that one shard refuses must not begin in another.
         let mut after = Context::new();
         for shard in &concerned {
-            shard
-                .state()
-                .region(|region| check_member(&call.pass, named(region, name)?.settings()))?;
+            shard.region(|region| check_member(&call.pass, named(region, name)?.settings()))?;
             if let Some(Asked::Reset(start)) = change {
                 after.merge(&self.place(shard, start.clone()).await?);
                 if start.from.is_some() {
-                    shard.state().region(|region| check_kept(region, name, &after))?;
+                    shard.region(|region| check_kept(region, name, &after))?;
                 }
             }
         }
@@ -187,14 +178,13 @@ impl Groups {
             concerned.iter().filter(|shard| keeps_parked && shard.id() != shards.first().id())
         {
             let after = matches!(change, Some(Asked::Reset(_))).then_some(&after);
-            shard.state().region(|region| {
+            shard.region(|region| {
                 named(region, name)?.check_parked(after, "drop_parked").map_err(refusal_status)
             })?;
         }
         if let Some(Asked::Reset(start)) = change {
             let settings = shards
                 .first()
-                .state()
                 .region(|region| named(region, name).map(|group| group.settings().clone()))?;
             self.check_start(&call.pass, name, &settings, Some(start)).await?;
         }
@@ -224,15 +214,14 @@ impl Groups {
     #[anabranch_base::boxed]
     pub async fn list(
         &self,
-        call: Call,
+        Call { pass, .. }: Call,
         request: v1::ListGroupsRequest,
     ) -> Result<v1::ListGroupsResponse, Status> {
-        let pass = Arc::clone(&call.pass);
         let v1::ListGroupsRequest { after, limit, session_token } = request;
         let limit = page_size(limit)?;
         let shards = self.gateway.shards();
         self.gateway.await_session_in_all(session_token).await?;
-        let mut groups: Vec<_> = shards.first().state().region(|region| {
+        let mut groups: Vec<_> = shards.first().region(|region| {
             let page = region
                 .groups()
                 .iter()
@@ -241,7 +230,7 @@ impl Groups {
             page.map(|(name, group)| summary(name, group)).collect()
         });
         for shard in shards.iter().skip(1) {
-            shard.state().region(|region| {
+            shard.region(|region| {
                 for listed in &mut groups {
                     region
                         .groups()
@@ -258,11 +247,9 @@ impl Groups {
     #[anabranch_base::boxed]
     pub async fn describe(
         &self,
-        call: Call,
-        request: v1::DescribeGroupRequest,
+        Call { pass, .. }: Call,
+        message: v1::DescribeGroupRequest,
     ) -> Result<v1::DescribeGroupResponse, Status> {
-        let pass = Arc::clone(&call.pass);
-        let message = request;
         let unix_ms = self.gateway.clock().unix_ms();
         let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
         for shard in &shards {
@@ -275,11 +262,9 @@ impl Groups {
     #[anabranch_base::boxed]
     pub async fn list_kafka(
         &self,
-        call: Call,
-        request: v1::ListKafkaGroupsRequest,
+        Call { pass, .. }: Call,
+        mut asked: v1::ListKafkaGroupsRequest,
     ) -> Result<v1::ListKafkaGroupsResponse, Status> {
-        let pass = Arc::clone(&call.pass);
-        let mut asked = request;
         asked.limit = page_size(asked.limit)? as u32;
         let groups = match self.gateway.topics() {
             Some(kafka) => kafka.list(pass, asked).await,
@@ -320,7 +305,7 @@ impl Groups {
         token: Bytes,
     ) -> Result<Context, Status> {
         let seen = self.enter_group(shard, name, token).await?;
-        shard.state().region(|region| check_member(pass, named(region, name)?.settings()))?;
+        shard.region(|region| check_member(pass, named(region, name)?.settings()))?;
         Ok(seen)
     }
 
@@ -347,7 +332,7 @@ impl Groups {
         if categories.is_empty() || !settings.category.is_empty() {
             categories = vec![settings.category.as_str()];
         }
-        let mut homes: BTreeSet<_> = self.gateway.shards().first().state().region(|region| {
+        let mut homes: BTreeSet<_> = self.gateway.region(|region| {
             let home = |name: &&str| Some(region.homes().of(name)?.region.clone());
             categories.iter().map(home).collect()
         });
@@ -359,7 +344,7 @@ impl Groups {
     fn group_settings(&self, wire: v1::GroupSettings) -> Result<Settings, Status> {
         let filter = self.gateway.reads().filter(wire.filter.unwrap_or_default())?;
         if filter.times.is_some() {
-            return Err(invalid("filter", "selects by time, which a group cannot do", 0, 0));
+            return Err(invalid("filter", "selects by time, which a group cannot do"));
         }
         let (category, stream_prefixes) = streams_of(wire.category, filter.stream_prefixes)?;
         let settings = Settings {
@@ -383,18 +368,18 @@ impl Groups {
         match start.from {
             None => Ok(Context::new()),
             Some(From::End(_)) => Ok(state.frontier()),
-            Some(From::UnixMs(early @ 1..EARLIEST_MS)) => Err(invalid(
+            Some(From::UnixMs(early @ 1..EARLIEST_MS)) => Err(beyond(
                 "unix_ms",
                 "is before 1974; it counts milliseconds, not seconds",
                 EARLIEST_MS,
                 early,
             )),
-            Some(From::UnixMs(unix_ms)) => blocking(move || before_time(&*state, unix_ms))
-                .await
-                .map_err(|error| of_read(error.into())),
+            Some(From::UnixMs(unix_ms)) => {
+                blocking(move || before_time(&*state, unix_ms)).await.map_err(of_read)
+            }
             Some(From::Cursor(bytes)) => {
-                let mut cursor = Cursor::decode(bytes)
-                    .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+                let mut cursor =
+                    Cursor::decode(bytes).map_err(|error| invalid("cursor", &error.to_string()))?;
                 let token = SessionToken { context: cursor.context.given() }.encode();
                 self.gateway.await_session(shard, token, 0).await?;
                 let held = state.frontier();
@@ -420,7 +405,7 @@ impl Groups {
         make: impl FnOnce(&Region) -> Result<Option<Record>, Status>,
     ) -> Result<v1::GroupChanged, Status> {
         let mut held = seen.clone();
-        let record = shard.state().region(|region| {
+        let record = shard.region(|region| {
             held.merge(region.frontier());
             make(region)
         });
@@ -514,7 +499,7 @@ fn streams_of(category: String, prefixes: Vec<String>) -> Result<(String, Vec<St
             Ok((String::new(), vec![start.to_owned()]))
         }
         Categories::Beginning(_) => {
-            Err(invalid("category", "is a pattern, so the group can have no stream prefixes", 0, 0))
+            Err(invalid("category", "is a pattern, so the group can have no stream prefixes"))
         }
     }
 }

@@ -14,21 +14,20 @@ pub mod settings;
 mod subscriptions;
 mod write;
 
+use std::sync::Arc;
+
+use anabranch_core::Context;
+use anabranch_core::planted::{self, Bug};
+use anabranch_shard::ShardState;
 pub use anabranch_views::read::{Filter as Coarse, names};
 pub use error::{exception, plain, refused};
 pub use marker::DELETES;
 pub use position::{GlobalMarks, Log, Mark, Place, Side};
 pub use reads::Overdue;
 pub use subscriptions::{Version, updates_of};
-pub use write::{Fault, State, Violation, Written};
-
-use std::sync::Arc;
-
-use anabranch_core::Context;
-use anabranch_core::planted::{self, Bug};
-use anabranch_shard::ShardState;
 use tokio::time::Instant;
 use tonic::Status;
+pub use write::{Fault, State, Violation, Written};
 
 use crate::{Call, Gateway};
 
@@ -46,18 +45,14 @@ impl Streams {
             .then(|| Self { gateway: gateway.clone(), outlines: Arc::default() })
     }
 
-    fn gateway(&self) -> &Gateway {
-        &self.gateway
-    }
-
     fn state(&self) -> &Arc<ShardState> {
-        self.gateway.shard_of_access().state()
+        self.gateway.first_shard().state()
     }
 
     /// Returns the time at which a call that begins now must be answered.
     fn deadline(&self, call: &Call) -> Instant {
         Instant::now()
-            + crate::with_margin(call.within.unwrap_or(self.gateway().settings().append_within))
+            + crate::with_margin(call.within.unwrap_or(self.gateway.settings().append_within))
     }
 
     /// Waits until this node holds what a caller has written.

@@ -38,52 +38,50 @@ mod shards;
 pub mod topics;
 pub mod wire;
 
-pub use access::{Access, AccessSettings, Credentials, Pass, Taken, Usage, check_password};
-pub use admin::Admin;
-pub use admin::backup::Backups;
-pub use advertised::{Addresses, Advertised};
-pub use aggregates::Aggregates;
-pub use appends::Appends;
-pub use appends::admit::{Append, Appended, SpareAppend, in_some_shards, with_margin};
-pub use appends::attempt::Attempt;
-pub use appends::carry::AnswerCall;
-pub use appends::failure::{AppendError, Doubt, Failed};
-pub use appends::two_phases::{Decided, Decision, Prepare};
-pub use call::Call;
-pub use conflicts::Conflicts;
-pub use counted::{Counted, outcome_of};
-pub use groups::dispatch::ClaimError;
-pub use groups::savepoints::SavedFor;
-pub use groups::{Groups, is_repeat};
-pub use neighbours::{Leader, Neighbour};
-pub use reads::Reads;
-pub use reads::salvage::{Salvaged, salvage};
-pub use settings::{Settings, Tls};
-pub use shards::{NoShard, Shards, seen_in};
-
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+pub use access::{Access, AccessSettings, Credentials, Pass, Taken, Usage, check_password};
+pub use admin::Admin;
+pub use admin::backup::Backups;
+pub use advertised::{Addresses, Advertised};
+pub use aggregates::Aggregates;
 use anabranch_base::admission::{Admission, Caller};
 use anabranch_base::env::{Clock, Connection, Kept, Listener, Net, Secured, Seeds, connections};
 use anabranch_base::traces::Traces;
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::opaque::{Opaque, WeakOpaque};
 use anabranch_core::refusal::Inactive;
-use anabranch_core::{Refusal, ShardId};
+use anabranch_core::{Refusal, Region, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_raft::Identity;
 use anabranch_shard::Shard;
 use anabranch_views::schemas::Schemas;
+pub use appends::Appends;
+pub use appends::admit::{Append, Appended, SpareAppend, in_some_shards, with_margin};
+pub use appends::attempt::Attempt;
+pub use appends::carry::AnswerCall;
+use appends::carry::Tally;
+pub use appends::failure::{AppendError, Doubt, Failed};
+pub use appends::two_phases::{Decided, Decision, Prepare};
+pub use call::Call;
+pub use conflicts::Conflicts;
+pub use counted::{Counted, outcome_of};
 use futures_util::stream::BoxStream;
+pub use groups::dispatch::ClaimError;
+pub use groups::savepoints::SavedFor;
+pub use groups::{Groups, is_repeat};
+pub use neighbours::{Leader, Neighbour};
+pub use reads::Reads;
+pub use reads::salvage::{Salvaged, salvage};
+use route::Leaders;
+pub use settings::{Settings, Tls};
+pub use shards::{NoShard, Shards, seen_in};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-use appends::carry::Tally;
-use route::Leaders;
 
 /// Parts that a gateway is made of.
 pub struct Parts {
@@ -224,9 +222,13 @@ impl Gateway {
     pub(crate) fn shards(&self) -> &Shards {
         &self.inner.shards
     }
-    /// The shard that holds users and roles.
-    pub(crate) fn shard_of_access(&self) -> &Shard {
+    /// The shard that holds users, roles and topics, and the originals of the rules.
+    pub(crate) fn first_shard(&self) -> &Shard {
         self.shards().first()
+    }
+    /// Looks at the applied state of that shard.
+    pub(crate) fn region<T>(&self, look: impl FnOnce(&Region) -> T) -> T {
+        self.first_shard().region(look)
     }
     /// Limits and bounds.
     pub fn settings(&self) -> &Settings {
@@ -285,9 +287,9 @@ impl Gateway {
         let gateway = self.clone();
         let admit = move |from: SocketAddr| {
             let account = gateway.admission().account(Caller::Address(from.ip()));
-            account.connection().map(|held| {
-                Box::new((held, gateway.access().gateway.access().connected(from))) as Kept
-            })
+            account
+                .connection()
+                .map(|held| Box::new((held, gateway.access().connected(from))) as Kept)
         };
         let secured = self.tls().map_or(Secured::No, secure);
         secured.apply(connections(listener, whose, self.settings().connections_max, admit))
@@ -315,7 +317,7 @@ impl Gateway {
     /// [`Refusal::Inactive`].
     pub fn check_not_sealed(&self) -> Result<(), Refusal> {
         let why = Inactive::Sealed;
-        let is_sealed = |shard: &Shard| shard.state().region(|one| one.inactive()) == Some(why);
+        let is_sealed = |shard: &Shard| shard.region(|one| one.inactive()) == Some(why);
         if self.shards().iter().any(is_sealed) {
             return Err(Refusal::Inactive { region: self.identity().region().clone(), why });
         }

@@ -41,7 +41,7 @@ pub enum Leader {
 impl Gateway {
     /// Returns all nodes of the region, with this one.
     pub fn neighbours(&self) -> Vec<Neighbour> {
-        let status = self.shard_of_access().raft().status();
+        let status = self.first_shard().raft().status();
         let advertised = &self.settings().advertised;
         let neighbour = |(id, node): (&u64, &anabranch_raft::Node)| Neighbour {
             id: *id,
@@ -59,7 +59,7 @@ impl Gateway {
 
     /// Returns true if this node has heard no majority for a while. Its view of the other nodes is then out of date.
     pub fn is_isolated(&self) -> bool {
-        self.shard_of_access().raft().is_isolated()
+        self.first_shard().raft().is_isolated()
     }
 
     /// Returns the address at which clients reach the shard's leader.
@@ -79,7 +79,7 @@ impl Gateway {
     /// Waits until this node is not the leader.
     pub async fn await_other_leader(&self) {
         // If the shard is gone, this node does not lead either.
-        let _ = self.shard_of_access().raft().leadership().wait_for(|now| !now.mine).await;
+        let _ = self.first_shard().raft().leadership().wait_for(|now| !now.mine).await;
     }
 
     /// Waits until the region has a leader.
@@ -87,7 +87,7 @@ impl Gateway {
     /// # Errors
     /// This node knows of none `within` that time, or is cut off from the others.
     pub async fn await_leader(&self, within: Duration) -> Result<Leader, Refusal> {
-        let raft = self.shard_of_access().raft();
+        let raft = self.first_shard().raft();
         let advertised = &self.settings().advertised;
         let place = |now: &Leadership| match &now.leader {
             _ if now.mine => now.ready.then_some(Leader::Here),

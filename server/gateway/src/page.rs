@@ -1,6 +1,6 @@
 //! Sizes of the pages of a list.
 
-use anabranch_proto::convert::invalid;
+use anabranch_proto::convert::beyond;
 use tonic::Status;
 
 /// Number of entries on a page, unless the caller asks for another.
@@ -14,7 +14,7 @@ pub(crate) fn page_size(limit: u32) -> Result<usize, Status> {
         0 => Ok(PAGE_DEFAULT),
         limit if limit > PAGE_MAX => {
             let problem = format!("is {limit}, at most {PAGE_MAX} are allowed");
-            Err(invalid("limit", &problem, PAGE_MAX as u64, limit as u64))
+            Err(beyond("limit", &problem, PAGE_MAX as u64, limit as u64))
         }
         limit => Ok(limit),
     }

@@ -30,7 +30,7 @@ use anabranch_core::query::{Item, Query, Within};
 use anabranch_core::{Context, Cursor, ReadOrder, SessionToken, retention};
 use anabranch_log::store::PlacedEvent;
 use anabranch_proto::convert::{
-    Place, Problem, TRACEPARENT, invalid, read_order, recorded_event, refusal_status,
+    Place, Problem, TRACEPARENT, beyond, invalid, read_order, recorded_event, refusal_status,
 };
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_request::{From as WireFrom, Target as WireTarget};
@@ -106,7 +106,7 @@ impl Reads {
         let mut spec = self.spec(request)?;
         if without_losers && !spec.follow {
             let problem = "may wait for other regions, and needs `follow`; or use `with_outcomes`";
-            return Err(invalid("without_losers", problem, 0, 0));
+            return Err(invalid("without_losers", problem));
         }
         // KurrentDB's `$ce-a-b` comes with a filter, and is not found.
         if let (Target::Category(name), None) = (&spec.target, &filter) {
@@ -175,7 +175,7 @@ impl Reads {
         if spec.from != From::End || spec.order != ReadOrder::Regional {
             let problem =
                 "a backward read has a cursor only if it begins at the end, in regional order";
-            return Err(invalid("with_cursor", problem, 0, 0));
+            return Err(invalid("with_cursor", problem));
         }
         let mut end = Context::new();
         let shards = self.gateway.shards().of_target(&spec.target);
@@ -197,9 +197,8 @@ impl Reads {
         mut response: v1::ReadResponse,
     ) -> Result<v1::ReadResponse, Status> {
         if let Some(WireFrame::Batch(batch)) = &mut response.frame {
-            batch.events = self
-                .upcast(self.gateway.shards().first(), std::mem::take(&mut batch.events))
-                .await?;
+            batch.events =
+                self.upcast(self.gateway.first_shard(), std::mem::take(&mut batch.events)).await?;
         }
         Ok(response)
     }
@@ -328,7 +327,7 @@ impl Reads {
                 let limit = FILTER_ENTRIES as u64;
                 let actual = list.len() as u64;
                 let problem = format!("has {actual} entries, at most {limit} are allowed");
-                return Err(invalid(field, &problem, limit, actual));
+                return Err(beyond(field, &problem, limit, actual));
             }
             list.into_iter().map(|name| self.gateway.name(field, name)).collect()
         };
@@ -336,7 +335,7 @@ impl Reads {
             (None, None) => None,
             (Some(start), Some(end)) if end <= start => {
                 let problem = "is not after the start; the end is not included";
-                return Err(invalid("filter.end_unix_ms", problem, start, end));
+                return Err(beyond("filter.end_unix_ms", problem, start, end));
             }
             (start, end) => Some(start.unwrap_or(0)..end.unwrap_or(u64::MAX)),
         };
@@ -356,7 +355,7 @@ impl Reads {
 /// Refuses a category that can never have events.
 pub(crate) fn check_category(name: &str) -> Result<(), Status> {
     if name.contains('-') {
-        return Err(invalid("category", "has a '-', so no stream belongs to it", 0, 0));
+        return Err(invalid("category", "has a '-', so no stream belongs to it"));
     }
     Ok(())
 }
@@ -370,7 +369,7 @@ fn from(wire: Option<WireFrom>, direction: Direction) -> Result<From, Status> {
         (Some(WireFrom::UnixMs(unix_ms)), _) => From::UnixMs(unix_ms),
         (Some(WireFrom::Cursor(bytes)), _) => {
             let cursor = Cursor::decode(bytes);
-            From::Cursor(cursor.map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?)
+            From::Cursor(cursor.map_err(|error| invalid("cursor", &error.to_string()))?)
         }
     })
 }
@@ -444,7 +443,7 @@ async fn truncations_in(
         let (record, filter) = (event.clone(), Arc::clone(&filter));
         let json =
             blocking(move || truncation(&*state, &record, |stream| filter.may_have(stream))).await;
-        found.extend(json.map_err(|error| of_read(error.into()))?.map(|json| (nth, json)));
+        found.extend(json.map_err(of_read)?.map(|json| (nth, json)));
     }
     Ok(found)
 }

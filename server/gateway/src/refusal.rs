@@ -62,11 +62,17 @@ pub fn unknown(message: impl Into<String>, waited: Duration) -> Status {
     refused(Code::DeadlineExceeded, message, Reason::Unknown(refusal::Unknown { waited_ms }))
 }
 
+/// Returns the status for a field that is only wrong at the moment.
+pub(crate) fn not_now(field: &str, problem: impl AsRef<str>) -> Status {
+    convert::invalid_as(Code::FailedPrecondition, field, problem.as_ref(), 0, 0)
+}
+
 /// Returns the status that ends a read.
-pub fn of_read(error: ReadError) -> Status {
+pub fn of_read(error: impl Into<ReadError>) -> Status {
+    let error = error.into();
     let message = error.to_string();
     match error {
-        ReadError::Invalid { field, problem } => convert::invalid(field, problem, 0, 0),
+        ReadError::Invalid { field, problem } => convert::invalid(field, problem),
         ReadError::NotCaughtUp { missing, waited } => not_caught_up(message, &missing, waited),
         ReadError::Store(error) => of_store(message, &error),
         ReadError::Withheld(event) => withheld(event),
@@ -126,7 +132,7 @@ pub(crate) fn of_conflict(error: ConflictError, waited: Duration) -> Status {
             let behind = refusal::NotCaughtUp { missing, waited_ms };
             refused(Code::Unavailable, message, Reason::NotCaughtUp(behind))
         }
-        ConflictError::OfAnotherRegion => convert::invalid("after", &message, 0, 0),
+        ConflictError::OfAnotherRegion => convert::invalid("after", &message),
         ConflictError::Behind { .. } | ConflictError::Closed => Status::unavailable(message),
         ConflictError::States(source) => Status::unavailable(format!("{message}: {source}")),
         ConflictError::Store(error) => of_store(message, &error),
@@ -142,8 +148,8 @@ pub(crate) fn of_membership(error: MembershipError) -> Status {
             not_leader(message, address.as_deref())
         }
         MembershipError::Refused(_) => not_leader(message, None),
-        MembershipError::Empty => convert::invalid("voters", "is empty", 0, 0),
-        MembershipError::AddressChanged { .. } => convert::invalid("voters", &message, 0, 0),
+        MembershipError::Empty => convert::invalid("voters", "is empty"),
+        MembershipError::AddressChanged { .. } => convert::invalid("voters", &message),
         MembershipError::NotNow { .. } | MembershipError::Behind { .. } => {
             Status::failed_precondition(message)
         }
@@ -153,5 +159,5 @@ pub(crate) fn of_membership(error: MembershipError) -> Status {
 
 /// Refuses bytes that are not the message of their call.
 pub fn unreadable(why: &str) -> Status {
-    convert::invalid(REQUEST, &format!("cannot be read: {why}"), 0, 0)
+    convert::invalid(REQUEST, &format!("cannot be read: {why}"))
 }

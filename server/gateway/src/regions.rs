@@ -26,11 +26,10 @@ use anabranch_core::atlas::members::Status;
 use anabranch_core::region::Region;
 use anabranch_gossip::{Gossip, LinkState, LinkStatus};
 use anabranch_shard::Shard;
-use tokio::time::{Instant, sleep};
-
 pub use error::ChangeError;
 pub use holders::held_alone;
 pub use lag::throttle_after;
+use tokio::time::{Instant, sleep};
 pub use unattended::park_after;
 
 /// Pause before a step looks again for what it waits for.
@@ -122,7 +121,7 @@ pub async fn change(
 ) -> Result<Changed, ChangeError> {
     let own = shard.raft().identity().region();
     let procedure = Procedure { shard, gossip, own, region, began: Instant::now(), deadline };
-    let changes = || shard.state().region(|state| state.membership().change());
+    let changes = || shard.region(|state| state.membership().change());
     let before = changes();
     match goal {
         Goal::Park(terms) => procedure.park(terms).await,
@@ -160,7 +159,7 @@ impl Procedure<'_> {
     fn look<T>(&self, look: impl FnOnce(&Region, &Links) -> T) -> T {
         // Gossip reads the state while it holds the lock of the links. So the links are read first.
         let links = Links(self.gossip.links(self.shard.id()));
-        self.shard.state().region(|state| look(state, &links))
+        self.shard.region(|state| look(state, &links))
     }
 
     /// Waits as long as `problem` names one.

@@ -10,9 +10,6 @@
 mod ask;
 mod leaders;
 
-pub use ask::{Ask, Outgoing, Raw, decoded};
-pub use leaders::Leaders;
-
 use std::time::Duration;
 
 use anabranch_core::{RegionName, ShardId};
@@ -21,7 +18,9 @@ use anabranch_proto::carried;
 use anabranch_proto::convert::REGION;
 use anabranch_proto::internal::Call;
 use anabranch_shard::Shard;
+pub use ask::{Ask, Outgoing, Raw, decoded};
 use bytes::Bytes;
+pub use leaders::Leaders;
 use tokio::time::{Instant, timeout};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
@@ -157,7 +156,7 @@ impl Gateway {
             crate::topics::confine(self, region, &mut question, &mut way);
         }
         let call = Call { method: COORDINATE.to_owned(), message: question, ..Call::default() };
-        let left = match self.ask_region(self.shard_of_access(), region, &call, way).await? {
+        let left = match self.ask_region(self.first_shard(), region, &call, way).await? {
             Routed::Answered(answer) => return Ok(answer),
             Routed::Here(left) => left,
         };

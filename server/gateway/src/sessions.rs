@@ -81,7 +81,7 @@ impl Gateway {
         noted: &Context,
         last: LastStamp,
     ) -> Result<(), Refusal> {
-        let is_held = shard.state().region(|region| region.frontier().covers(noted));
+        let is_held = shard.region(|region| region.frontier().covers(noted));
         let compared = if shard.state().store().archived_with(&last.origin, last.seq).is_some() {
             // One at a time, so that an archive that hangs does not take all threads.
             let compare = async {

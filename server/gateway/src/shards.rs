@@ -79,8 +79,7 @@ impl Shards {
     /// Returns true if this node holds all events of a context.
     pub fn hold(&self, context: &Context) -> bool {
         context.iter().all(|(origin, seq)| {
-            let holds =
-                |shard: &Shard| shard.state().region(|region| seq <= region.frontier().seq(origin));
+            let holds = |shard: &Shard| shard.region(|region| seq <= region.frontier().seq(origin));
             self.0.get(&origin.shard).is_some_and(holds)
         })
     }
@@ -92,6 +91,6 @@ impl Shards {
 /// [`WriteLost`] if the shard will never hold it.
 pub fn seen_in(seen: &Context, shard: &Shard) -> Result<Context, WriteLost> {
     let seen = seen.of_shard(shard.id());
-    shard.state().region(|region| region.check_not_lost(&seen))?;
+    shard.region(|region| region.check_not_lost(&seen))?;
     Ok(seen)
 }

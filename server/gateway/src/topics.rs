@@ -45,25 +45,25 @@ mod stranded;
 mod tests;
 mod transactions;
 
+use std::sync::Arc;
+
+use anabranch_base::env::Remote;
+use anabranch_core::Region;
+use anabranch_shard::ShardState;
+use anabranch_views::offsets::Offsets;
+use anabranch_views::states::SharedStates;
 pub use by_topic::ByTopic;
 pub use coordinator::Coordinator;
 pub(crate) use coordinator::confine;
 pub use epochs::{FIRST as FIRST_EPOCH, NO_EPOCH};
 pub use fault::{Fault, of_code};
 pub use fetch::{Fetch, Records};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join};
 pub use metadata::{Broker, Described, NO_ID};
 pub use patience::Patience;
 pub use produce::{Ack, Producing};
 pub use progress::Progress;
-
-use std::sync::Arc;
-
-use anabranch_base::env::Remote;
-use anabranch_shard::ShardState;
-use anabranch_views::offsets::Offsets;
-use anabranch_views::states::SharedStates;
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join};
 use tokio::sync::watch;
 
 use self::memo::Memo;
@@ -114,7 +114,7 @@ impl Topics {
     ) -> (Arc<Self>, BoxFuture<'static, ()>) {
         let Parts { gateway, states, cluster, distance, auto_partitions } = parts;
         let (offsets, counting) =
-            Offsets::open(Arc::clone(gateway.shard_of_access().state()), states, stop.clone());
+            Offsets::open(Arc::clone(gateway.first_shard().state()), states, stop.clone());
         let topics = Arc::new(Self {
             gateway,
             offsets,
@@ -148,7 +148,11 @@ impl Topics {
 
     /// Returns the applied state. The global order is that of one log, so this protocol needs a region with one shard.
     fn state(&self) -> &Arc<ShardState> {
-        self.gateway().shard_of_access().state()
+        self.gateway().first_shard().state()
+    }
+
+    fn region<T>(&self, look: impl FnOnce(&Region) -> T) -> T {
+        self.gateway.region(look)
     }
 
     /// Returns a random number that is not negative.

@@ -13,12 +13,11 @@ use anabranch_core::query::{Condition, drop_condition};
 use anabranch_core::refusal::{Invalid, Unconfirmed};
 use anabranch_core::sequencer::{Expectation, Submission};
 use anabranch_core::{Refusal, SessionToken, Stamp};
-use anabranch_proto::Message;
 use anabranch_proto::convert::{
     LEADER, read_refusal, refusal_of, refusal_status, refused, required,
 };
-use anabranch_proto::v1;
 use anabranch_proto::v1::refusal::{self, Reason};
+use anabranch_proto::{Message, v1};
 use bytes::Bytes;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
@@ -62,7 +61,7 @@ fn read_expectations(
     let mut condition = None;
     for (nth, one) in wire.into_iter().enumerate() {
         let wrong = |field: &str, problem: &str| {
-            Invalid::new(format!("expectations[{nth}].{field}"), problem, 0, 0)
+            Invalid::of(format!("expectations[{nth}].{field}"), problem)
         };
         match one.expected {
             Some(ByQuery(_)) if condition.is_some() => {
@@ -73,7 +72,7 @@ fn read_expectations(
             }
             Some(ByQuery(wire)) => {
                 let read = Condition::try_from(*wire)
-                    .map_err(|error| Invalid::new(error.field, error.problem.to_string(), 0, 0))?;
+                    .map_err(|error| Invalid::of(error.field, error.problem.to_string()))?;
                 condition = Some(Box::new(read));
             }
             _ => on_streams.push(one.try_into().map_err(|_| wrong("expected", "is missing"))?),
@@ -102,8 +101,7 @@ pub(crate) fn pack(events: Vec<Event>) -> Bytes {
 
 /// Reads what [`pack`] wrote.
 pub(crate) fn unpack(payload: Bytes) -> Result<Vec<Event>, Invalid> {
-    let bad =
-        |error| Invalid::new("ticket", format!("names events that cannot be read: {error}"), 0, 0);
+    let bad = |error| Invalid::of("ticket", format!("names events that cannot be read: {error}"));
     read_events(v1::AppendRequest::decode(payload).map_err(bad)?.events)
 }
 
@@ -116,7 +114,7 @@ fn read_event(nth: usize, mut event: v1::NewEvent) -> Result<Event, Invalid> {
         let problem = format!("has {bytes} bytes instead of 16 or none");
         Invalid::new(format!("events[{nth}].id"), problem, 16, bytes as u64)
     })?;
-    let wrong = |problem: &str| Invalid::new(format!("events[{nth}].metadata"), problem, 0, 0);
+    let wrong = |problem: &str| Invalid::of(format!("events[{nth}].metadata"), problem);
     event.into_timer_record().map_err(wrong)
 }
 
@@ -130,7 +128,7 @@ fn read_done(done: v1::append_request::Done) -> Result<Event, Invalid> {
 /// Reads the receipts of a member.
 pub fn read_receipts(field: &str, receipts: Vec<Bytes>) -> Result<Vec<Receipt>, Invalid> {
     at_most(field, "receipts", HELD_MAX, receipts.len())?;
-    let bad = |error| Invalid::new(field, format!("is not a receipt: {error}"), 0, 0);
+    let bad = |error| Invalid::of(field, format!("is not a receipt: {error}"));
     Receipt::decode_all(receipts).map_err(bad)
 }
 
@@ -140,7 +138,7 @@ fn read_producer(producer: v1::Producer) -> Result<ProducerTag, Invalid> {
         let problem = format!("has {bytes} bytes instead of 16");
         return Err(Invalid::new("producer.id", problem, 16, bytes as u64));
     }
-    producer.try_into().map_err(|_| Invalid::new("producer.sequence", "is 0, the first is 1", 0, 0))
+    producer.try_into().map_err(|_| Invalid::of("producer.sequence", "is 0, the first is 1"))
 }
 
 /// Reads what a caller has seen. No bytes mean nothing.
@@ -148,8 +146,7 @@ pub fn read_token(token: Bytes) -> Result<SessionToken, Invalid> {
     if token.is_empty() {
         Ok(SessionToken::default())
     } else {
-        SessionToken::decode(token)
-            .map_err(|error| Invalid::new("session_token", error.to_string(), 0, 0))
+        SessionToken::decode(token).map_err(|error| Invalid::of("session_token", error.to_string()))
     }
 }
 

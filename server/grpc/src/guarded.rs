@@ -135,7 +135,7 @@ async fn log_in(gateway: &Gateway, request: &mut Request<Body>) -> Result<Arc<Pa
 
 async fn await_acknowledged(gateway: &Gateway, headers: &HeaderMap) -> Result<(), Status> {
     if headers.contains_key(REGION) {
-        return Err(invalid(LINEARIZABLE, &format!("cannot be combined with {REGION}"), 0, 0));
+        return Err(invalid(LINEARIZABLE, &format!("cannot be combined with {REGION}")));
     }
     gateway.await_acknowledged(forwarded_for(&MetadataMap::from_headers(headers.clone()))).await
 }

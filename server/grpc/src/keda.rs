@@ -67,7 +67,7 @@ impl ExternalScaler for Api {
         let threshold = threshold
             .parse()
             .map(NonZeroU32::get)
-            .map_err(|_| invalid("lagThreshold", "must be a whole number above 0", 0, 0))?;
+            .map_err(|_| invalid("lagThreshold", "must be a whole number above 0"))?;
         let spec = MetricSpec {
             metric_name: "anabranch-lag".to_owned(),
             target_size: threshold.into(),

@@ -20,11 +20,10 @@ mod services;
 #[cfg(test)]
 mod tests;
 
+use anabranch_gateway::Gateway;
 pub use elsewhere::{Services, services};
 pub use operator::operator;
 pub use serve::serve;
-
-use anabranch_gateway::Gateway;
 
 /// The services of `anabranch.v1`. Clones share everything.
 #[derive(Clone)]

@@ -6,7 +6,7 @@
 //! done.
 
 use anabranch_gateway::refusal::{REQUEST, unreadable};
-use anabranch_proto::convert::invalid;
+use anabranch_proto::convert::beyond;
 use http::Response;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -41,7 +41,7 @@ fn refusal(status: &Status, bytes_max: usize) -> Option<Status> {
                 number_after("limit is: ", status.message()).unwrap_or(bytes_max as u64);
             let has = found.map_or_else(|| "too many".to_owned(), |found| found.to_string());
             let problem = format!("has {has} bytes, at most {bytes_max} are allowed");
-            Some(invalid(REQUEST, &problem, bytes_max, found.unwrap_or_default()))
+            Some(beyond(REQUEST, &problem, bytes_max, found.unwrap_or_default()))
         }
         _ => None,
     }

@@ -21,9 +21,6 @@ mod show;
 mod sites;
 mod timers;
 
-pub use serve::serve;
-pub use sites::{is_own_name, is_same_site};
-
 use std::sync::Arc;
 
 use anabranch_gateway::Gateway;
@@ -33,8 +30,9 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::{get, post, put};
-
 use failure::Failure;
+pub use serve::serve;
+pub use sites::{is_own_name, is_same_site};
 
 const CONTRACT_PATH: &str = "/v1/openapi.yaml";
 const CONTRACT: &str = include_str!("../openapi.yaml");

@@ -1,7 +1,6 @@
 //! Calls that consoles make at their start, about things that a node does not have in Kafka's form.
 
 use anabranch_core::kafka::Code;
-
 use anabranch_gateway::topics::{Fault, Session};
 
 use super::wire::{In, Out, Read};

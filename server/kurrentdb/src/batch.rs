@@ -7,6 +7,7 @@ use std::time::Duration;
 use anabranch_base::admission::{Method, Outcome};
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{EventId, Limits};
+use anabranch_gateway::kurrentdb::{Fault, Violation, Written};
 use anabranch_gateway::{Call, Counted, Over, outcome_of};
 use anabranch_proto::kurrentdb::Empty;
 use anabranch_proto::well_known::Any;
@@ -22,7 +23,6 @@ use super::error::{details, plain, refused, too_large};
 use super::event::{expectation_of, id_of, named, new_event};
 use super::gathered::Gathered;
 use super::streams::{appended, flag, revision_in};
-use anabranch_gateway::kurrentdb::{Fault, Violation, Written};
 
 /// Largest number of appends that one call has open. Further ones wait on the wire.
 const OPEN_MAX: usize = 1_024;

@@ -12,8 +12,11 @@ use anabranch_core::retention::TOMBSTONED;
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::subject::FORGOTTEN;
 use anabranch_core::{Dot, Event, EventId};
+use anabranch_gateway::kurrentdb::DELETES;
+use anabranch_gateway::kurrentdb::link::PIN;
 use anabranch_proto::convert::TRACEPARENT;
-use anabranch_proto::kurrentdb::{self as wire, uuid::Halves};
+use anabranch_proto::kurrentdb::uuid::Halves;
+use anabranch_proto::kurrentdb::{self as wire};
 use anabranch_proto::v1;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -22,8 +25,6 @@ use tonic::Status;
 
 use super::error::missing;
 use super::{subject, tags};
-use anabranch_gateway::kurrentdb::DELETES;
-use anabranch_gateway::kurrentdb::link::PIN;
 
 /// Keys of the facts that KurrentDB keeps with each event. The content type is also a key of our metadata.
 pub(super) const TYPE: &str = "type";

@@ -1,16 +1,15 @@
 //! Sources of events, and filters of `$all`.
 
-pub(super) use anabranch_gateway::kurrentdb::names::{Filter, Wanted};
-
 use anabranch_core::event::category;
 use anabranch_core::retention::settings_of;
+use anabranch_gateway::kurrentdb::DELETES;
 use anabranch_gateway::kurrentdb::names::FilterError;
+pub(super) use anabranch_gateway::kurrentdb::names::{Filter, Wanted};
 use anabranch_gateway::reads::reading::withheld_type;
 use anabranch_proto::{kurrentdb as wire, v1};
 use tonic::Status;
 
 use super::event::type_of;
-use anabranch_gateway::kurrentdb::DELETES;
 
 /// Events that a client reads, as it names them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,16 +3,16 @@
 mod passed;
 mod stored;
 
-use anabranch_base::env::blocking;
-use anabranch_gateway::kurrentdb::{Coarse, Overdue};
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
+use anabranch_base::env::blocking;
 use anabranch_base::grpc::encoded::Messages;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::retention::{DELETED, TOMBSTONED, settings_of};
 use anabranch_core::{Cursor, Incarnation, ReadOrder};
+use anabranch_gateway::kurrentdb::{Coarse, Log, Overdue, Place, Side, State};
 use anabranch_gateway::reads::runs::Run;
 use anabranch_gateway::{Call, Pass};
 use anabranch_proto::convert::read_order;
@@ -25,6 +25,8 @@ use anabranch_proto::{kurrentdb as wire, v1};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use passed::Passed;
+use stored::Stored;
 use tonic::Status;
 
 use super::KurrentDb;
@@ -34,10 +36,6 @@ use super::filter::{Filter, Source, compile, lets_pass, wanted};
 use super::show::Show;
 use super::streams::position;
 use super::subscriptions::check_not_internal;
-use anabranch_gateway::kurrentdb::State;
-use anabranch_gateway::kurrentdb::{Log, Place, Side};
-use passed::Passed;
-use stored::Stored;
 
 /// Number of events in a window of a filter, unless the client says another.
 const WINDOW: u32 = 32;

@@ -3,6 +3,7 @@
 use anabranch_core::Event;
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_gateway::appends::validate::{at_most, check_name};
+use anabranch_gateway::kurrentdb::{Fault, State, Violation, Written};
 use anabranch_proto::kurrentdb as wire;
 use anabranch_proto::kurrentdb_v2::streams_service_server::StreamsService;
 use anabranch_proto::well_known::Value;
@@ -14,7 +15,6 @@ use super::KurrentDb;
 use super::error::{missing, number_of, refused, rich};
 use super::event::{BINARY, JSON, metadata_of, parse_id};
 use super::gathered::Gathered;
-use anabranch_gateway::kurrentdb::{Fault, State, Violation, Written};
 
 /// Names of the formats of a record, by number.
 const FORMATS: [&str; 5] = ["Unspecified", "Json", "Protobuf", "Avro", "Bytes"];

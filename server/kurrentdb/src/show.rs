@@ -5,6 +5,8 @@ use std::sync::Arc;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::{EventId, ReadOrder};
 use anabranch_gateway::Pass;
+use anabranch_gateway::kurrentdb::link::{GONE, PIN, pin_of, target_in};
+use anabranch_gateway::kurrentdb::{GlobalMarks, Mark};
 use anabranch_proto::v1::read_request::{From, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::{kurrentdb as wire, v1};
@@ -15,9 +17,6 @@ use super::error::refused;
 use super::event::{BINARY, LINK, Uuids, dot_in, id_in, named, recorded, system};
 use super::filter::Source;
 use super::{KurrentDb, withheld};
-use anabranch_gateway::kurrentdb::GlobalMarks;
-use anabranch_gateway::kurrentdb::Mark;
-use anabranch_gateway::kurrentdb::link::{GONE, PIN, pin_of, target_in};
 
 /// The way in which one reader gets its events.
 pub(super) struct Show {

@@ -3,6 +3,7 @@
 use anabranch_base::admission::Outcome;
 use anabranch_base::grpc::encoded::respond;
 use anabranch_core::sequencer::Expected;
+use anabranch_gateway::kurrentdb::{Fault, Violation, Written};
 use anabranch_proto::kurrentdb as wire;
 use anabranch_proto::kurrentdb::Empty;
 use anabranch_proto::kurrentdb::append_response::Wrong;
@@ -13,7 +14,6 @@ use tonic::{Request, Response, Status, Streaming};
 use super::KurrentDb;
 use super::error::{deleted, missing, refused, too_large, wrong_version};
 use super::event::{expectation_of, new_event};
-use anabranch_gateway::kurrentdb::{Fault, Violation, Written};
 
 #[tonic::async_trait]
 impl Streams for KurrentDb {

@@ -52,6 +52,7 @@ use self::append::AppendError;
 use self::collect::collect;
 use self::idle::next_refused;
 use self::may_write::Aside;
+pub use self::may_write::changes_class;
 use self::turns::{Fact, Look, ON_THEIR_WAY, Turn, Turns, may_promise};
 use self::upgrade::Upgrade;
 use self::votes::Votes;
@@ -66,8 +67,6 @@ use crate::exchange::witnesses::gather;
 use crate::guard::fitness::{WORD, Watch};
 use crate::guard::may_write::{Fitness, Guard, has_room_for_imports, lack_for};
 use crate::guard::weight::weight;
-
-pub use self::may_write::changes_class;
 
 /// Longest time that a quorum may take to confirm a refusal.
 const CONFIRM: Duration = Duration::from_secs(2);

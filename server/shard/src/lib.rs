@@ -24,6 +24,19 @@ mod memory;
 mod open;
 mod upkeep;
 
+use std::sync::{Arc, Weak};
+
+use anabranch_base::env::Clock;
+use anabranch_core::import::Held;
+use anabranch_core::opaque::Opaque;
+use anabranch_core::signing::Scheme;
+use anabranch_core::{Context, Digest, Durations, Origin, Region, RegionName, ShardId};
+use anabranch_gossip::{Gossip, Source};
+use anabranch_log::{Lack, Room};
+use anabranch_raft::RaftGroup;
+use anabranch_views::aggregates::Aggregates;
+use anabranch_views::conflicts::Conflicts;
+use anabranch_views::timers::Timers;
 pub use apply::base::{Arrival, Arrived, Base};
 pub use apply::copies::find_in_open_copies;
 pub use apply::machine::{saved_state, withheld_on_disk};
@@ -35,43 +48,28 @@ pub use apply::{copies, order, snapshot};
 pub use config::{ArchiveTimes, ShardConfig, ShardParts};
 pub use exchange::forks::{COMPARE_HEADS, Fork, Heads, compare_with};
 pub use exchange::founders::{ask_founders, founders_as_answer};
+use exchange::inlet::Inlet;
 pub use exchange::payloads::{caution, named_categories, was_holder};
 pub use exchange::recall::{DOUBTS_ITS_LOG_FOR, LAST_RECEIVED};
 pub use guard::backup_check::{BackupAhead, BackupCheck};
 pub use guard::clock_guard::{ClockDoubted, Contradiction};
+use guard::evidence::Evidence;
 pub use guard::fitness::Forgetful;
 pub use guard::node_time::NodeTime;
 pub use guard::throttle::{Report, Throttle};
+use lead::Job;
 pub use lead::append::{AppendError, Appended};
 pub use lead::rules::{GroupStep, GroupSteps, converge_rules, group_place};
 pub use lead::wishes::Ballot;
+use lead::wishes::Wishes;
 pub use lead::{SESSIONS_OPEN_WITHIN, changes_class};
 pub use memory::ShardMemory;
 pub use open::OpenError;
-pub use upkeep::lost_parts::GiveUpError;
-
-use std::sync::{Arc, Weak};
-
-use anabranch_base::env::Clock;
-use anabranch_core::import::Held;
-use anabranch_core::opaque::Opaque;
-use anabranch_core::signing::Scheme;
-use anabranch_core::{Context, Digest, Durations, Origin, RegionName, ShardId};
-use anabranch_gossip::{Gossip, Source};
-use anabranch_log::{Lack, Room};
-use anabranch_raft::RaftGroup;
-use anabranch_views::aggregates::Aggregates;
-use anabranch_views::conflicts::Conflicts;
-use anabranch_views::timers::Timers;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-
-use exchange::inlet::Inlet;
-use guard::evidence::Evidence;
-use lead::Job;
-use lead::wishes::Wishes;
+pub use upkeep::lost_parts::GiveUpError;
 
 /// Handle of one shard. Clones share the shard.
 #[derive(Clone)]
@@ -118,6 +116,15 @@ impl Shard {
     /// Returns the state that this node has applied.
     pub fn state(&self) -> &Arc<ShardState> {
         &self.inner.state
+    }
+    /// Looks at the region as this node has applied it.
+    #[inline]
+    pub fn region<T>(&self, look: impl FnOnce(&Region) -> T) -> T {
+        self.inner.state.region(look)
+    }
+    /// Returns true if this node leads the shard, and is ready to write.
+    pub fn leads(&self) -> bool {
+        self.raft().leadership().borrow().ready
     }
     /// Returns the aggregates folded from the shard's events.
     pub fn aggregates(&self) -> &Aggregates<ShardState> {
@@ -233,7 +240,7 @@ impl Shard {
             return Some(ahead.to_string());
         }
         let name = self.raft().identity().region();
-        let is_new = self.state().region(|region| {
+        let is_new = self.region(|region| {
             region.status().is_none()
                 && !region.is_restoring()
                 && region.membership().was_admitted(name)

@@ -15,6 +15,8 @@ use anabranch_views::aggregates::Aggregates;
 use anabranch_views::conflicts::Conflicts;
 use anabranch_views::timers::Timers;
 use parking_lot::Mutex;
+use repair::{repair_for_raft, repaired_log, repaired_state};
+use resume::Resumed;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -33,8 +35,6 @@ use crate::guard::trusted_clock::TrustedClock;
 use crate::lead::absent;
 use crate::lead::wishes::Wishes;
 use crate::{ShardConfig, ShardParts};
-use repair::{repair_for_raft, repaired_log, repaired_state};
-use resume::Resumed;
 
 /// Number of appends that may wait for the sequencer.
 const JOBS_WAITING: usize = 4096;

@@ -20,6 +20,9 @@ use anabranch_core::ShardId;
 use anabranch_core::purge::Garbage;
 use anabranch_log::derived::Checkpoints;
 use anabranch_log::store::{Compactor, RewriteError};
+use compression::Compression;
+pub(crate) use purge::Purging;
+use purge::Waste;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -27,10 +30,6 @@ use self::rest::Rest;
 use crate::apply::machine::Checkpointer;
 use crate::apply::machine::compaction::{name_of, saved_compactor};
 use crate::apply::state::ShardState;
-use compression::Compression;
-use purge::Waste;
-
-pub(crate) use purge::Purging;
 
 /// Longest time for which compaction keeps its core from other threads. Left to itself, the system lets an append
 /// wait for a whole step, which doubles the p99.

@@ -33,7 +33,7 @@ impl Access {
         // It would mark the append as a commit, which no residency rule refuses.
         if expectations.iter().any(|on| on.stream.starts_with(STAGED_PREFIX)) {
             let problem = "name staged batches, which only their coordinator may do";
-            return Err(Invalid::new("expectations", problem, 0, 0).into());
+            return Err(Invalid::of("expectations", problem).into());
         }
         // A wrong expectation tells the revision of its stream.
         let may_change = |stream| {
@@ -47,7 +47,7 @@ impl Access {
             call.pass.check_within(&condition.within)?;
             if !condition.fits_permissions() {
                 let problem = "is the cursor of a read with fewer permissions, which may have passed over matching events; read the streams of the condition again from the start";
-                return Err(Invalid::new("condition.after", problem, 0, 0).into());
+                return Err(Invalid::of("condition.after", problem).into());
             }
         }
         let mut actions = Vec::new();
@@ -59,8 +59,7 @@ impl Access {
             if groups::name_in(&event.stream).is_some() {
                 self.gateway.appends().await_seen(append, deadline).await?;
             }
-            let Need { rules, audit } =
-                shard.state().region(|region| Need::of(region.groups(), event))?;
+            let Need { rules, audit } = shard.region(|region| Need::of(region.groups(), event))?;
             rules.iter().try_for_each(|rule| call.pass.check(rule))?;
             actions.extend(audit);
         }
@@ -99,7 +98,7 @@ impl Access {
         call: &Call,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        let users = self.gateway.shard_of_access();
+        let users = self.gateway.first_shard();
         if shard.id() == users.id() || call.pass.version().is_none() {
             return Ok(());
         }
@@ -120,9 +119,8 @@ impl Access {
         if call.pass.version().is_none() || planted::is(Bug::OldPermissionCounts) {
             return Ok(());
         }
-        let is_ready = shard.raft().leadership().borrow().ready;
-        let newest =
-            self.gateway.shard_of_access().state().region(|region| region.access().version());
+        let is_ready = shard.leads();
+        let newest = self.gateway.region(|region| region.access().version());
         let is_old = !is_ready
             || call.checked_by_version.is_some_and(|version| version < newest)
             || self.renew(&mut Arc::clone(&call.pass))?;
@@ -140,11 +138,9 @@ impl Access {
 fn check_own(shard: &Shard, event: &Event) -> Result<(), Invalid> {
     // A recovered record needs an administrator, stays marked, and gets an audit record of its own.
     if category(&event.stream) == AUDIT && !event.metadata.contains_key(RECOVERED_KEY) {
-        return Err(Invalid::new(
+        return Err(Invalid::of(
             "events.stream",
             "belongs to the audit log; clients cannot append to it",
-            0,
-            0,
         ));
     }
     let is_replayed = [timer::FIRED, timer::DROPPED].contains(&&*event.kind)
@@ -152,11 +148,11 @@ fn check_own(shard: &Shard, event: &Event) -> Result<(), Invalid> {
     if event.stream.starts_with(timer::PREFIX) && !timer::is_of_clients(&event.kind) && !is_replayed
     {
         let problem = "belongs to a timer, which clients can only schedule or cancel";
-        return Err(Invalid::new("events.stream", problem, 0, 0));
+        return Err(Invalid::of("events.stream", problem));
     }
     if event.stream == STREAM {
         let change = Change::read(&event.payload)?;
-        if !shard.state().region(|region| region.access().has_room_for(&change)) {
+        if !shard.region(|region| region.access().has_room_for(&change)) {
             return Err(Invalid::new(
                 "changes",
                 format!("at most {SETTINGS_MAX} settings are allowed"),

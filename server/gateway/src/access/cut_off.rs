@@ -21,7 +21,7 @@ impl Access {
     /// Returns the time for which this node still serves users, if it hears nothing more. `None` if there is no limit.
     pub fn time_left_for_users(&self) -> Option<Duration> {
         let limit = self.gateway.settings().access.as_ref()?.cut_off_limit;
-        let known = self.gateway.shard_of_access().state().region(Region::access_known_until)?;
+        let known = self.gateway.region(Region::access_known_until)?;
         Some(limit.saturating_sub(Duration::from_millis(
             self.gateway.clock().unix_ms().saturating_sub(known.unix_ms()),
         )))
@@ -47,7 +47,7 @@ impl Access {
     }
 
     pub(super) async fn keep_in_touch(&self, limit: Duration) {
-        let shard = self.gateway.shard_of_access();
+        let shard = self.gateway.first_shard();
         let pause = limit / HEARTBEATS;
         let mut last: Option<Instant> = None;
         let mut said = Ok(());
@@ -87,6 +87,6 @@ impl Access {
 /// answer it, and users are about to be refused.
 fn may_fork(shard: &Shard, left: Duration) -> bool {
     let awaited = shard.awaited_since_start().len();
-    let others = shard.state().region(|region| region.members().len().saturating_sub(1));
+    let others = shard.region(|region| region.members().len().saturating_sub(1));
     awaited > 0 && (awaited == others || left > DOUBTS_ITS_LOG_FOR)
 }

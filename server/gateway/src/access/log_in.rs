@@ -112,11 +112,9 @@ pub fn check_password(password: &str) -> Result<(), Invalid> {
     if (PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&password.len()) {
         return Ok(());
     }
-    Err(Invalid::new(
+    Err(Invalid::of(
         "password",
         format!("must have {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes"),
-        0,
-        0,
     ))
 }
 
@@ -222,7 +220,7 @@ impl Access {
     pub fn challenge(&self, scram: Scram, message: &str) -> Option<Exchange> {
         Exchange::begin(scram, message, self.gateway.seeds().next_u128(), |name| {
             // All nodes of the region show the same salt for an unknown name, and a stranger cannot compute it.
-            let life = self.gateway.shard_of_access().state().region(|region| region.born());
+            let life = self.gateway.region(|region| region.born());
             let decoy = blake3::hash(format!("{life:?} {name}").as_bytes());
             (self.hash_of(name), *decoy.as_bytes().first_chunk().expect("a hash has 32 bytes"))
         })
@@ -244,10 +242,7 @@ impl Access {
     }
 
     fn hash_of(&self, name: &str) -> Option<String> {
-        self.gateway
-            .shard_of_access()
-            .state()
-            .region(|region| region.access().password(name).map(str::to_owned))
+        self.gateway.region(|region| region.access().password(name).map(str::to_owned))
     }
 
     fn wrong_password(&self, name: &str, from: IpAddr) -> Refusal {
@@ -343,8 +338,8 @@ impl Access {
 
     /// Lets the client ask another node, if this one may not have heard of the user yet.
     fn unless_behind(&self, refusal: Refusal) -> Refusal {
-        let shard = self.gateway.shard_of_access();
-        let is_guest = shard.state().region(|region| region.inactive()) == Some(Inactive::Guest);
+        let shard = self.gateway.first_shard();
+        let is_guest = shard.region(|region| region.inactive()) == Some(Inactive::Guest);
         let catches_up = is_guest.then_some("the region has not joined yet, and catches up");
         match shard.why_not_healthy().or(catches_up) {
             Some(why) => Refusal::no_leader(format!("{refusal}, as far as this node knows; {why}")),

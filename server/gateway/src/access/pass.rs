@@ -205,7 +205,7 @@ impl Access {
 
     pub(super) fn issue(&self, login: Login, from: Option<IpAddr>) -> Pass {
         let account = self.gateway.admission().account(Caller::User(login.name.as_str().into()));
-        let user = self.gateway.shard_of_access().state().region(|region| {
+        let user = self.gateway.region(|region| {
             let access = region.access();
             let roles = access.roles(&login.name, &login.claimed);
             let holders =
@@ -245,8 +245,7 @@ impl Access {
                 "the token has expired, or the password was changed; log in again",
             ));
         }
-        if self.gateway.shard_of_access().state().region(|region| region.access().version())
-            == old.version
+        if self.gateway.region(|region| region.access().version()) == old.version
             || planted::is(Bug::PassNotRenewed)
         {
             return Ok(false);

@@ -18,11 +18,11 @@ use anabranch_core::refusal::Invalid;
 use anabranch_core::{Event, Refusal};
 use anabranch_shard::Shard;
 use parking_lot::Mutex;
+use streams::{StreamCount, begun_by};
 use tokio::time::Instant;
 
 use super::Pass;
 use crate::{Call, Shards};
-use streams::{StreamCount, begun_by};
 
 /// Time to wait before the next attempt, beyond the time that a rate needs to drain.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -142,7 +142,7 @@ impl Quota {
     ) -> Result<Option<Taken>, Refusal> {
         let permissions = match &self.holder {
             Holder::Role(role) => {
-                shards.first().state().region(|region| region.access().permissions([role]))
+                shards.first().region(|region| region.access().permissions([role]))
             }
             Holder::User(_) => pass.permissions().map(|all| (**all).clone()).unwrap_or_default(),
         };
@@ -333,8 +333,6 @@ impl crate::Access {
             })
         };
         self.gateway
-            .shard_of_access()
-            .state()
             .region(|region| region.access().iter().filter_map(usage).take(SHOWN_MAX).collect())
     }
 }

@@ -33,7 +33,7 @@ impl Admin {
     ) -> Result<v1::ChangeAccessResponse, Status> {
         call.pass.check(&Rule::ADMINISTER).map_err(refusal_status)?;
         let v1::ChangeAccessRequest { changes, session_token, id, first_sent_ms_ago } = request;
-        let shard = self.gateway.shard_of_access();
+        let shard = self.gateway.first_shard();
         let seen = self.gateway.await_session(shard, session_token, 0).await?;
         let attempt = wire::read_attempt(&id, first_sent_ms_ago).map_err(Failed::from)?;
         let mut events = Vec::new();
@@ -81,10 +81,10 @@ impl Admin {
         request: v1::ListAccessRequest,
     ) -> Result<v1::ListAccessResponse, Status> {
         call.check(&Rule::ADMINISTER)?;
-        let shard = self.gateway.shard_of_access();
+        let shard = self.gateway.first_shard();
         let v1::ListAccessRequest { session_token, with_changes } = request;
         self.gateway.await_session(shard, session_token, 0).await?;
-        let access = shard.state().region(|region| region.access().clone());
+        let access = shard.region(|region| region.access().clone());
         let shown = |change: &Change| {
             let mut change = change.clone();
             if let Setting::Password(hash) = &mut change.setting {
@@ -114,7 +114,7 @@ impl Admin {
         let v1::ExplainAccessRequest { user, wanted, session_token } = request;
         let wanted = required("wanted", wanted)?;
         let wanted = Rule::parse(&wanted.verb, &wanted.streams).map_err(Failed::from)?;
-        self.gateway.await_session(self.gateway.shard_of_access(), session_token, 0).await?;
+        self.gateway.await_session(self.gateway.first_shard(), session_token, 0).await?;
         self.gateway.access().renew(&mut pass).map_err(refusal_status)?;
         if !user.is_empty() && user != pass.name() {
             pass.check(&Rule::ADMINISTER).map_err(refusal_status)?;
@@ -139,7 +139,7 @@ impl Admin {
 
     /// Waits until all nodes of the region have applied what a token covers. Does not wait long for one that is down.
     async fn await_nodes(&self, token: &Bytes) {
-        let shard = self.gateway.shard_of_access();
+        let shard = self.gateway.first_shard();
         let mut others = shard.raft().status().voters;
         others.remove(&self.gateway.identity().node().0);
         let ask = |node: anabranch_raft::Node| async move {

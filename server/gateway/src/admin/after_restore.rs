@@ -56,12 +56,10 @@ impl Admin {
     #[anabranch_base::boxed]
     pub async fn jump_offsets(&self) {
         for shard in self.gateway.shards().iter() {
-            while !shard.raft().leadership().borrow().ready
-                || shard.state().region(Region::is_restoring)
-            {
+            while !shard.leads() || shard.region(Region::is_restoring) {
                 sleep(TRY_EVERY / 10).await;
             }
-            let jumps = shard.state().region(jumps_after_restore);
+            let jumps = shard.region(jumps_after_restore);
             stream::iter(jumps)
                 .for_each_concurrent(CHANGES_AT_ONCE, |jump| self.insist(vec![jump]))
                 .await;

@@ -46,8 +46,7 @@ impl Backups {
         let identity = shard.raft().identity();
         let last = applied.borrow().index;
         let held = if shard.raft().is_in_touch() { last } else { shard.last_index() };
-        let life =
-            shard.state().region(|region| region.origin().map_or(0, |own| own.incarnation.0));
+        let life = shard.region(|region| region.origin().map_or(0, |own| own.incarnation.0));
         let store = shard.state().store();
         let manifest = store.manifest_id();
         let folder = manifest.as_ref().map(ManifestId::folder).unwrap_or_default();
@@ -62,7 +61,7 @@ impl Backups {
             has_pointers: store.has_pointers(),
             has_master_key: shard.state().keys().is_some(),
             has_disk_key: shard.has_disk_key(),
-            may_encrypt: shard.state().region(Region::has_safe_defaults),
+            may_encrypt: shard.region(Region::has_safe_defaults),
             purged: shard.first_index() - 1,
             incarnation: life.to_be_bytes().to_vec().into(),
         })

@@ -14,7 +14,7 @@ use anabranch_core::RegionName;
 use anabranch_core::atlas::access::Rule;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::timer::holds;
-use anabranch_proto::convert::invalid;
+use anabranch_proto::convert::{beyond, invalid};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_region_request::Goal as Wanted;
 use anabranch_raft::Node;
@@ -88,7 +88,7 @@ impl Admin {
     ) -> Result<v1::ConfirmClockResponse, Status> {
         call.check(&Rule::OPERATE)?;
         let confirming = async {
-            let confirmed = self.gateway.shard_of_access().node_time().confirm();
+            let confirmed = self.gateway.first_shard().node_time().confirm();
             confirmed.map_err(|doubted| Status::failed_precondition(doubted.to_string()))?;
             let (node, unix_ms) =
                 (self.gateway.identity().node().0, self.gateway.clock().unix_ms());
@@ -206,7 +206,7 @@ impl Admin {
         let message = request;
         let shard = self.gateway.shard_at(message.shard)?;
         let region = RegionName::new(&message.region)
-            .map_err(|error| invalid("region", &error.to_string(), 0, 0))?;
+            .map_err(|error| invalid("region", &error.to_string()))?;
         let leadership = shard.raft().leadership().borrow().clone();
         if !leadership.mine {
             let leader = leadership.leader.map(|(_, node)| node.api_address);
@@ -219,7 +219,7 @@ impl Admin {
         let has_chosen = message.strict_checks || message.shard > 0;
         let goal = goal(message)?;
         if !has_chosen {
-            shard.state().region(|state| checks::before_change(state, &region, &goal))?;
+            shard.region(|state| checks::before_change(state, &region, &goal))?;
         }
         let write = async |record: anabranch_core::Event| {
             let call =
@@ -243,9 +243,7 @@ impl Admin {
         }
         match changed {
             Ok(Changed { change, was_so }) => Ok(v1::ChangeRegionResponse { change, was_so }),
-            Err(error @ ChangeError::Unknown { .. }) => {
-                Err(invalid("region", &error.to_string(), 0, 0))
-            }
+            Err(error @ ChangeError::Unknown { .. }) => Err(invalid("region", &error.to_string())),
             Err(
                 error @ (ChangeError::Undecided { waited, .. }
                 | ChangeError::Unfinished { waited, .. }),
@@ -289,7 +287,7 @@ const BORN_WITHIN: Duration = Duration::from_secs(3);
 fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     let wanted = message.goal();
     if message.hold_timers && message.fire_timers {
-        return Err(invalid("fire_timers", "cannot be set together with hold_timers", 0, 0));
+        return Err(invalid("fire_timers", "cannot be set together with hold_timers"));
     }
     let has_chosen_timers = message.hold_timers || message.fire_timers;
     let v1::ChangeRegionRequest {
@@ -300,16 +298,16 @@ fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     {
         if bytes > TEXT_BYTES_MAX {
             let problem = format!("has {bytes} bytes, at most {TEXT_BYTES_MAX} are allowed");
-            return Err(invalid(field, &problem, TEXT_BYTES_MAX as u64, bytes as u64));
+            return Err(beyond(field, &problem, TEXT_BYTES_MAX as u64, bytes as u64));
         }
     }
     let deciders =
         if accept_loss.is_empty() { Deciders::Majority } else { Deciders::Alone(accept_loss) };
     let terms = Terms { deciders, why, take_rights, lose_payloads, has_chosen_timers };
     Ok(match wanted {
-        Wanted::Unspecified => return Err(invalid("goal", "is missing", 0, 0)),
+        Wanted::Unspecified => return Err(invalid("goal", "is missing")),
         Wanted::Join if gossip.is_empty() || !gossip.iter().all(|at| is_address(at)) => {
-            return Err(invalid("gossip", "must list host:port of the new region's nodes", 0, 0));
+            return Err(invalid("gossip", "must list host:port of the new region's nodes"));
         }
         Wanted::Join => Goal::Join(gossip),
         Wanted::Park => Goal::Park(terms),
@@ -321,7 +319,7 @@ fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
         Wanted::Sign => Goal::Sign,
         Wanted::Lift => {
             let via = (!from.is_empty()).then(|| RegionName::new(&from)).transpose();
-            Goal::Lift(via.map_err(|error| invalid("from", &error.to_string(), 0, 0))?)
+            Goal::Lift(via.map_err(|error| invalid("from", &error.to_string()))?)
         }
         Wanted::SwitchOver => Goal::SwitchOver,
         Wanted::Leave => Goal::Leave(terms),
@@ -343,7 +341,7 @@ async fn change_here(
     } else if voters.is_empty() {
         (raft.status().voters.into_keys().collect(), raft.move_voters(moved, left()).await)
     } else {
-        return Err(invalid("moved", "cannot be set together with voters", 0, 0));
+        return Err(invalid("moved", "cannot be set together with voters"));
     };
     changed.map_err(of_membership)?;
     // Until its first command, a log needs every voter. A guest that lacks an invitation stays unborn.
@@ -356,16 +354,16 @@ fn members_of(list: &str, members: Vec<v1::Member>) -> Result<BTreeMap<u64, Node
     for (nth, member) in members.into_iter().enumerate() {
         let path = format!("{list}[{nth}]");
         if member.node == 0 {
-            return Err(invalid(&format!("{path}.node"), "is 0, node ids begin at 1", 0, 0));
+            return Err(invalid(&format!("{path}.node"), "is 0, node ids begin at 1"));
         }
         let v1::Member { node, raft_address, api_address } = member;
         for (field, address) in [("raft_address", &raft_address), ("api_address", &api_address)] {
             if address.is_empty() {
-                return Err(invalid(&format!("{path}.{field}"), "is empty", 0, 0));
+                return Err(invalid(&format!("{path}.{field}"), "is empty"));
             }
         }
         if voters.insert(node, Node { raft_address, api_address }).is_some() {
-            return Err(invalid(&format!("{path}.node"), "is named twice", 0, node));
+            return Err(beyond(&format!("{path}.node"), "is named twice", 0, node));
         }
     }
     Ok(voters)

@@ -22,7 +22,7 @@ pub(crate) struct End(Option<u64>);
 
 impl End {
     pub(crate) fn of<T: Declare>(shard: &Shard, category: &str) -> Self {
-        let head = shard.state().region(|region| region.stream(&T::stream_of(category)));
+        let head = shard.region(|region| region.stream(&T::stream_of(category)));
         Self(head.map(|head| head.next_revision - 1))
     }
 

@@ -13,8 +13,7 @@ use anabranch_core::{Event, Region, Request};
 use bytes::Bytes;
 use tokio::time::sleep;
 
-use crate::Admin;
-use crate::Call;
+use crate::{Admin, Call};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Most subjects that wait at a time.
@@ -26,7 +25,7 @@ impl Admin {
     /// Runs until the keys cannot be read. Returns at once on a node without keys.
     #[anabranch_base::boxed]
     pub async fn record_graves(self) {
-        let state = self.gateway.shards().first().state();
+        let state = self.gateway.first_shard().state();
         let Some(keys) = state.keys() else { return };
         loop {
             let asked = Arc::clone(keys);
@@ -43,7 +42,7 @@ impl Admin {
 
     /// Waits while the region catches up, because the events are most likely on their way then.
     async fn await_imports(&self) {
-        let watermark = || self.gateway.shards().first().state().region(Region::watermark);
+        let watermark = || self.gateway.region(Region::watermark);
         let since_ms = self.gateway.clock().unix_ms();
         loop {
             let before = watermark();
@@ -56,7 +55,7 @@ impl Admin {
 
     async fn record(&self, subject: &str) -> Result<(), String> {
         let stream = [STREAM_PREFIX, subject].concat();
-        let state = self.gateway.shards().first().state();
+        let state = self.gateway.first_shard().state();
         if state.region(|region| region.inactive().is_some() || region.stream(&stream).is_some()) {
             return Ok(());
         }

@@ -32,13 +32,11 @@ impl Admin {
         loop {
             let held = shard.await_context(&context, deadline).await;
             held.map_err(|missing| Refusal::NotCaughtUp { missing, waited: within })?;
-            if shard.state().region(Region::inactive) != Some(Inactive::Standby) {
-                return Err(
-                    Refusal::NotNow(Invalid::new("region", "is not on standby", 0, 0)).into()
-                );
+            if shard.region(Region::inactive) != Some(Inactive::Standby) {
+                return Err(Refusal::NotNow(Invalid::of("region", "is not on standby")).into());
             }
             let own = self.gateway.identity().region();
-            let appends = shard.state().region(|region| gifts(region, own, to));
+            let appends = shard.region(|region| gifts(region, own, to));
             if appends.is_empty() {
                 let context = shard.state().frontier();
                 return Ok(SessionToken { context }.encode());

@@ -112,7 +112,7 @@ impl Admin {
             self.gateway
                 .await_session(shard, message.session_token.clone(), message.deadline_ms)
                 .await?;
-            shard.state().region(|region| check_together(region.homes(), category))?;
+            shard.region(|region| check_together(region.homes(), category))?;
         }
         self.change(self.shards_of_rules(), &call, session, |homes, is_first| {
             let asked = if is_first { message.epoch } else { 0 };
@@ -234,14 +234,13 @@ impl Admin {
         let plan = &plan;
         in_each(shards, |shard| async move {
             self.gateway.await_session(shard, session_token.clone(), deadline_ms).await?;
-            let (change, home) =
-                shard.state().region(|region| plan(region.homes(), shard.id() == first));
+            let (change, home) = shard.region(|region| plan(region.homes(), shard.id() == first));
             let home = home.as_ref().map(wire);
             let Some(event) = change.as_ref().map(Change::event) else {
                 return Ok(v1::ChangeHomeResponse { home, repeated: true, ..Default::default() });
             };
             Change::read(&event.stream, &event.kind, &event.payload)
-                .map_err(|bad| invalid("category", &bad.to_string(), 0, 0))?;
+                .map_err(|bad| invalid("category", &bad.to_string()))?;
             let append = v1::AppendRequest {
                 events: vec![event.into()],
                 session_token: session_token.clone(),
@@ -273,7 +272,7 @@ impl Admin {
             .await?;
         let heard = shard.heard();
         let mut response = v1::ListClassesResponse::default();
-        shard.state().region(|region| {
+        shard.region(|region| {
             let after = |(name, _): &(&str, &Declared)| {
                 *name > message.after.as_str() && pass.sees(&Streams::Category((*name).to_owned()))
             };
@@ -308,7 +307,7 @@ impl Admin {
             .await?
             .of_shard(shard.id());
         let heard = shard.heard();
-        Ok(shard.state().region(|region| {
+        Ok(shard.region(|region| {
             let homes = region.homes();
             let ruling = homes.ruling(category);
             let mut moved = homes
@@ -335,7 +334,7 @@ impl Admin {
 }
 
 pub(crate) fn region(field: &str, name: &str) -> Result<RegionName, Status> {
-    RegionName::new(name).map_err(|error| invalid(field, &error.to_string(), 0, 0))
+    RegionName::new(name).map_err(|error| invalid(field, &error.to_string()))
 }
 
 fn wire(home: &Home) -> v1::Home {

@@ -10,18 +10,17 @@ use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::topic_stream;
-use anabranch_core::refusal::Invalid;
 use anabranch_core::residency::{Holders, Rule, Rules};
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Context, EventView, Refusal, Region, RegionName, timer};
+use anabranch_core::{Context, EventView, Region, RegionName, timer};
 use anabranch_log::store::StoreError;
-use anabranch_proto::convert::{invalid, refusal_status};
+use anabranch_proto::convert::invalid;
 use anabranch_proto::v1;
 use anabranch_shard::{Shard, find_in_open_copies};
 use tonic::Status;
 
 use super::homes::region;
-use crate::refusal::{not_leader, of_read};
+use crate::refusal::{not_leader, not_now, of_read};
 use crate::route::other_leader;
 use crate::{Admin, Append, Call, Failed};
 
@@ -39,7 +38,7 @@ impl Admin {
         let mut checked = Vec::new();
         for shard in self.gateway.shards().iter() {
             let frontier = shard.state().frontier();
-            let change = shard.state().region(|region| Change::checked(region, &rule))?;
+            let change = shard.region(|region| Change::checked(region, &rule))?;
             change.check_definitions(shard, &call).await?;
             if !keep_existing {
                 change.check_earlier_events(shard, &call, &rule.category).await?;
@@ -70,11 +69,11 @@ impl Admin {
         // Past rules count, so that the call can be repeated.
         let had_one =
             |region: &Region| region.residency().ever().any(|(name, _)| name == rule.category);
-        if !self.gateway.shards().first().state().region(had_one) {
+        if !self.gateway.region(had_one) {
             return Err(not_now("category", format!("{} has no rule of its own", rule.category)));
         }
         for shard in self.gateway.shards().iter() {
-            shard.state().region(|region| Change::checked(region, &rule))?;
+            shard.region(|region| Change::checked(region, &rule))?;
         }
         self.change_residency(call, seen, &rule).await
     }
@@ -83,12 +82,11 @@ impl Admin {
     #[anabranch_base::boxed]
     pub async fn list_residency(
         &self,
-        call: Call,
+        Call { pass, .. }: Call,
         request: v1::ListResidencyRequest,
     ) -> Result<v1::ListResidencyResponse, Status> {
-        let pass = Arc::clone(&call.pass);
         self.gateway.await_session_in_all(request.session_token).await?;
-        let all = self.gateway.shards().first().state().region(|region| region.residency().clone());
+        let all = self.gateway.region(|region| region.residency().clone());
         let shown = all.iter().filter(|(name, _)| pass.sees(&Streams::from(*name)));
         let rules = shown.map(|(name, holders)| self.describe_residency(name, holders)).collect();
         Ok(v1::ListResidencyResponse { rules })
@@ -103,10 +101,10 @@ impl Admin {
         let is_known =
             |region: &Region| region.membership().status(&holder).is_some() || !region.is_member();
         if holder == *self.gateway.identity().region() {
-            return Err(invalid("region", "is this region; call the one that waits for it", 0, 0));
+            return Err(invalid("region", "is this region; call the one that waits for it"));
         }
-        if !self.gateway.shards().first().state().region(is_known) {
-            return Err(invalid("region", &format!("{holder} is not a region"), 0, 0));
+        if !self.gateway.region(is_known) {
+            return Err(invalid("region", &format!("{holder} is not a region")));
         }
         let waiving = self.waive_at_leaders(&call, &request, &holder);
         if call.is_forwarded {
@@ -124,9 +122,7 @@ impl Admin {
     pub(crate) fn check_residency_of(&self, definition: &Definition) -> Result<(), Status> {
         let category = &definition.category;
         let has_rule = |region: &Region| region.residency().holders(category).is_some();
-        if definition.has_bounded_counter()
-            && self.gateway.shards().first().state().region(has_rule)
-        {
+        if definition.has_bounded_counter() && self.gateway.region(has_rule) {
             return Err(bounded("definition", category));
         }
         Ok(())
@@ -141,7 +137,7 @@ impl Admin {
     fn describe_residency(&self, name: &str, holders: &Holders) -> v1::ResidencyRule {
         let mut waits_for = Vec::new();
         for shard in self.gateway.shards().iter() {
-            shard.state().region(|region| {
+            shard.region(|region| {
                 if region.residency().named(name) == Some(holders) {
                     waits_for
                         .extend(region.residency_waits_for(name).iter().map(ToString::to_string));
@@ -163,7 +159,7 @@ impl Admin {
         holder: &RegionName,
     ) -> Result<(), Status> {
         for shard in self.gateway.shards_asked(call)? {
-            let leads = shard.raft().leadership().borrow().ready;
+            let leads = shard.leads();
             match other_leader(shard) {
                 _ if leads => _ = shard.waive(holder),
                 Some(address) if !call.is_forwarded => {
@@ -208,7 +204,7 @@ impl Change {
 
     /// Refuses a rule over a bounded counter that is defined, even if it has no events yet.
     async fn check_definitions(&self, shard: &Shard, call: &Call) -> Result<(), Status> {
-        let listing = shard.state().region(Region::listing);
+        let listing = shard.region(Region::listing);
         let defined = call.pass.account.long_work(move |_| -> Vec<String> {
             let prefix = format!("{}-", Definition::CATEGORY);
             listing.within(&prefix).map(|(stream, _)| stream[prefix.len()..].to_owned()).collect()
@@ -274,7 +270,7 @@ impl Change {
             let written = written.map(|(stream, _)| format!("{stream:.80} has events already"));
             Ok(written.or(scheduled).or(open))
         });
-        let Some(found) = found.await.map_err(|error| of_read(error.into()))? else {
+        let Some(found) = found.await.map_err(of_read)? else {
             return Ok(());
         };
         let problem = format!(
@@ -320,8 +316,4 @@ fn bounded(field: &str, name: &str) -> Status {
          keep the counter in a category that no rule covers"
     );
     not_now(field, problem)
-}
-
-fn not_now(field: &str, problem: String) -> Status {
-    refusal_status(Refusal::NotNow(Invalid::new(field, problem, 0, 0)))
 }

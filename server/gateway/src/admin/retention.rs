@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anabranch_core::atlas::access::{Streams, Verb};
+use anabranch_core::atlas::access::Verb;
 use anabranch_core::retention::{Record, RetentionPolicy, Scope};
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Stamp};
@@ -11,7 +11,7 @@ use anabranch_proto::v1;
 use anabranch_views::retention::{before_revision, has_bounded_counter, rules_in_force};
 use tonic::{Code, Status};
 
-use crate::refusal::of_read;
+use crate::refusal::{not_now, of_read};
 use crate::{Admin, Append, Call, Failed};
 
 type Changed = Result<v1::RetentionChanged, Status>;
@@ -25,8 +25,7 @@ impl Admin {
             required("rule", rule)?.try_into().map_err(Failed::from)?;
         let (Scope::Category(name) | Scope::Stream(name)) = &scope;
         self.gateway.name("rule.scope", name.clone())?;
-        let seen =
-            self.gateway.await_session(self.gateway.shards().first(), session_token, 0).await?;
+        let seen = self.gateway.await_session(self.gateway.first_shard(), session_token, 0).await?;
         let has_max_idle = policy.max_idle_ms.is_some();
         if has_max_idle {
             self.check_expiry(&call, &scope).await?;
@@ -39,31 +38,18 @@ impl Admin {
     #[anabranch_base::boxed]
     pub async fn list_retention(
         &self,
-        call: Call,
+        Call { pass, .. }: Call,
         request: v1::ListRulesRequest,
     ) -> Result<v1::ListRulesResponse, Status> {
-        let pass = Arc::clone(&call.pass);
-        let shard = self.gateway.shards().first();
+        let shard = self.gateway.first_shard();
         self.gateway.await_session(shard, request.session_token, 0).await?;
-        let rules = shard.state().region(|region| {
+        let rules = shard.region(|region| {
             rules_in_force(region)
                 .filter(|(scope, _)| pass.sees(&Scope::clone(scope).into()))
                 .map(|(scope, rule)| (scope.clone(), rule).into())
                 .collect()
         });
         Ok(v1::ListRulesResponse { rules })
-    }
-
-    /// Says which nodes have destroyed the keys of a subject.
-    #[anabranch_base::boxed]
-    pub async fn erasure(
-        &self,
-        call: Call,
-        request: v1::ErasureRequest,
-    ) -> Result<v1::ErasureResponse, Status> {
-        call.check(&Verb::Delete.on(Streams::ALL))?;
-        let account = Arc::clone(&call.pass.account);
-        self.handle_erasure(&account, request).await
     }
 
     /// Deletes the beginning of a stream.
@@ -89,7 +75,7 @@ impl Admin {
         }
         let cut =
             call.pass.account.long_work(move |_| before_revision(&*state, &stream, before)).await;
-        let cuts = vec![(scope, cut.map_err(|error| of_read(error.into()))?)];
+        let cuts = vec![(scope, cut.map_err(of_read)?)];
         self.change_retention(
             call.to(shard),
             seen,
@@ -102,15 +88,15 @@ impl Admin {
     async fn check_expiry(&self, call: &Call, scope: &Scope) -> Result<(), Status> {
         const FIELD: &str = "rule.max_idle_ms";
         call.pass.check(&Verb::Delete.on(scope.clone().into())).map_err(refusal_status)?;
-        let state = Arc::clone(self.gateway.shards().first().state());
+        let state = Arc::clone(self.gateway.first_shard().state());
         let category = scope.category().to_owned();
         let found = call.pass.account.long_work(move |_| has_bounded_counter(&*state, &category));
-        if found.await.map_err(|error| of_read(error.into()))? {
+        if found.await.map_err(of_read)? {
             let problem = format!(
                 "category {} has a bounded counter, which cannot expire; delete its streams one by one",
                 scope.category()
             );
-            return Err(invalid_as(Code::FailedPrecondition, FIELD, &problem, 0, 0));
+            return Err(not_now(FIELD, problem));
         }
         Ok(())
     }

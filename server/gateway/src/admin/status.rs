@@ -11,7 +11,7 @@ use anabranch_core::region::{BUCKETS, Listing, Region, Select, bucket_of};
 use anabranch_core::{Digest, Dot, Origin, ReadOrder, RegionName, Seq};
 use anabranch_gossip::LinkState;
 use anabranch_log::Lack;
-use anabranch_proto::convert::{Role, incarnation_bytes, invalid};
+use anabranch_proto::convert::{Role, beyond, incarnation_bytes};
 use anabranch_proto::v1;
 use anabranch_raft::{GroupStatus, Identity, Node};
 use anabranch_shard::{Shard, ShardState};
@@ -117,7 +117,7 @@ impl Admin {
                 held.insert(origin, String::new());
             }
         }
-        let mut statuses = shard.state().region(|region| regions(region, &heard, &held));
+        let mut statuses = shard.region(|region| regions(region, &heard, &held));
         let waited_for = shard.state().waited_for();
         let own = self.gateway.identity().region().as_str();
         for status in &mut statuses {
@@ -243,7 +243,7 @@ impl Admin {
                 let limit = BUCKETS as u64 - 1;
                 let actual = u64::from(*bucket);
                 let problem = format!("is {actual}, the last bucket is {limit}");
-                Err(invalid("buckets", &problem, limit, actual))
+                Err(beyond("buckets", &problem, limit, actual))
             }
         });
         let asked: BTreeSet<usize> = asked.collect::<Result<_, _>>()?;

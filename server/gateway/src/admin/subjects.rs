@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anabranch_base::admission::Account;
 use anabranch_core::RegionName;
+use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::atlas::members::Status as Standing;
 use anabranch_core::subject::STREAM_PREFIX;
 use anabranch_proto::Message;
@@ -18,7 +19,7 @@ use tonic::Status;
 
 use crate::appends::validate::check_group;
 use crate::route::{Ask, decoded};
-use crate::{Admin, Failed};
+use crate::{Admin, Call, Failed};
 
 /// Path of the call that other regions pass on.
 pub(crate) const ERASURE: &str = "/anabranch.v1.Retention/Erasure";
@@ -29,13 +30,17 @@ const NODE_WITHIN: Duration = Duration::from_secs(1);
 const REGION_WITHIN: Duration = Duration::from_millis(1_500);
 
 impl Admin {
-    pub(crate) async fn handle_erasure(
+    /// Says which nodes have destroyed the keys of a subject.
+    #[anabranch_base::boxed]
+    pub async fn erasure(
         &self,
-        account: &Account,
+        call: Call,
         request: ErasureRequest,
     ) -> Result<ErasureResponse, Status> {
+        call.check(&Verb::Delete.on(Streams::ALL))?;
+        let account = &call.pass.account;
         let subject = check_group("subject", &request.subject).map_err(Failed::from)?;
-        let shard = self.gateway.shards().first();
+        let shard = self.gateway.first_shard();
         let asking = Asking { admin: self, shard, account, subject };
         Ok(match request.reach() {
             Reach::Unspecified => asking.everywhere().await,
@@ -63,7 +68,7 @@ impl Asking<'_> {
     }
 
     async fn everywhere(&self) -> ErasureResponse {
-        let (sealed, others): (Vec<_>, Vec<_>) = self.shard.state().region(|region| {
+        let (sealed, others): (Vec<_>, Vec<_>) = self.shard.region(|region| {
             let others = region.membership().statuses().filter(|(name, _)| *name != self.own());
             others
                 .map(|(name, standing)| (name.clone(), standing))

@@ -2,7 +2,7 @@
 
 use anabranch_core::aggregate::{BadValue, Definition, Kind, Selection, VALUE_BYTES, Value};
 use anabranch_core::json::{self, Json, Map};
-use anabranch_proto::convert::invalid;
+use anabranch_proto::convert::{beyond, invalid};
 use anabranch_proto::v1;
 use anabranch_proto::v1::condition::Comparison;
 use tonic::Status;
@@ -33,12 +33,12 @@ impl Conditions {
         if wire.len() > CONDITIONS_MAX {
             let problem =
                 format!("has {} conditions, at most {CONDITIONS_MAX} are allowed", wire.len());
-            return Err(invalid("conditions", &problem, CONDITIONS_MAX as u64, wire.len() as u64));
+            return Err(beyond("conditions", &problem, CONDITIONS_MAX as u64, wire.len() as u64));
         }
         let mut selection = Selection::nothing();
         let read = |(nth, condition): (usize, &v1::Condition)| {
             let path = |part: &str| format!("conditions[{nth}].{part}");
-            let wrong_field = |problem: String| invalid(&path("field"), &problem, 0, 0);
+            let wrong_field = |problem: String| invalid(&path("field"), &problem);
             let (name, mut members) = Selection::split(definition, &condition.field);
             let (name, part) = match name.split_once('.') {
                 Some((field, part)) => match (definition.fields.get(field), part) {
@@ -61,17 +61,16 @@ impl Conditions {
             }
             let comparison = match condition.comparison() {
                 Comparison::Unspecified => {
-                    return Err(invalid(&path("comparison"), "is missing, or unknown", 0, 0));
+                    return Err(invalid(&path("comparison"), "is missing, or unknown"));
                 }
                 comparison => comparison,
             };
             json::vet(&condition.value, VALUE_BYTES, 0)
-                .map_err(|unfit| invalid(&path("value"), &unfit.to_string(), 0, 0))?;
-            let json: Json = serde_json::from_slice(&condition.value).map_err(|error| {
-                invalid(&path("value"), &format!("is not valid JSON: {error}"), 0, 0)
-            })?;
+                .map_err(|unfit| invalid(&path("value"), &unfit.to_string()))?;
+            let json: Json = serde_json::from_slice(&condition.value)
+                .map_err(|error| invalid(&path("value"), &format!("is not valid JSON: {error}")))?;
             let wanted = value_of(&json, is_counter(&kind))
-                .map_err(|error| invalid(&path("value"), &error.to_string(), 0, 0))?;
+                .map_err(|error| invalid(&path("value"), &error.to_string()))?;
             members.extend(part.map(str::to_owned));
             Ok(Condition { field: name.to_owned(), members, kind, comparison, wanted })
         };

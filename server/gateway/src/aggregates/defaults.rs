@@ -4,11 +4,11 @@
 
 use anabranch_core::aggregate::{Definition, Losers};
 use anabranch_core::conflict::Policy;
-use anabranch_proto::convert::invalid_as;
 use anabranch_shard::Shard;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{newest, refused};
+use crate::refusal::not_now;
 
 /// Definition as a caller has sent it.
 pub(super) struct Sent {
@@ -53,7 +53,7 @@ fn losers_under(policy: &Policy, definition: &Definition) -> Result<Option<Loser
              of conflicts. Accept that with losers = \"count\", or move these fields to another category",
             definition.category
         );
-        Err(invalid_as(Code::FailedPrecondition, "definition.losers", &problem, 0, 0))
+        Err(not_now("definition.losers", problem))
     } else {
         Ok(Some(Losers::Ignore))
     }
@@ -68,7 +68,7 @@ pub(crate) async fn check_losers_chosen(
     if *policy == Policy::KeepAll {
         return Ok(());
     }
-    for category in shard.state().region(|region| region.aggregates_under_policy(name)) {
+    for category in shard.region(|region| region.aggregates_under_policy(name)) {
         if let Some(open) = newest(shard, &category).await?.filter(|it| it.losers.is_none()) {
             return Err(without_effect(&open));
         }
@@ -83,5 +83,5 @@ fn without_effect(open: &Definition) -> Status {
          with losers = \"count\"",
         open.version.saturating_add(1)
     );
-    invalid_as(Code::FailedPrecondition, "policy", &problem, 0, 0)
+    not_now("policy", problem)
 }

@@ -33,7 +33,7 @@ pub(super) fn read(text: &[u8]) -> Result<Sent, Status> {
 }
 
 fn wrong(problem: &dyn std::fmt::Display) -> Status {
-    convert::invalid("definition", &problem.to_string(), 0, 0)
+    convert::invalid("definition", &problem.to_string())
 }
 
 impl Aggregates {
@@ -44,7 +44,7 @@ impl Aggregates {
         next: &Definition,
     ) -> Result<(), Status> {
         let Err(bad) = next.check_new() else { return Ok(()) };
-        let first = self.gateway.shards().first();
+        let first = self.gateway.first_shard();
         let (known, _) = self.known_definition(first, request, &next.category).await?;
         if known.is_some_and(|known| known.version >= next.version) {
             Ok(())
@@ -61,7 +61,7 @@ impl Aggregates {
         next: &Definition,
     ) -> Result<(), Status> {
         let Definition { category, version, .. } = next;
-        let first = self.gateway.shards().first();
+        let first = self.gateway.first_shard();
         let (known, _) = self.known_definition(first, request, category).await?;
         let Some(known) = known.filter(|known| known.version < *version) else { return Ok(()) };
         let deadline = Instant::now() + self.gateway.session_wait_ms(request.deadline_ms);
@@ -81,7 +81,7 @@ impl Aggregates {
         request: &v1::DefineRequest,
         next: &Definition,
     ) -> Result<(), Status> {
-        let first = self.gateway.shards().first();
+        let first = self.gateway.first_shard();
         let (known, _) = self.known_definition(first, request, &next.category).await?;
         let Some(known) = known.filter(|known| known.version < next.version) else { return Ok(()) };
         let declarations = first.aggregates().declarations(&known).await.map_err(refused)?;
@@ -257,7 +257,7 @@ async fn readable_definitions(shard: &Shard) -> Result<BTreeMap<String, Arc<Defi
     shard.aggregates().catch_up().await;
     let of = shard.clone();
     let prefix = Definition::stream_of("");
-    let listing = shard.state().region(Region::listing);
+    let listing = shard.region(Region::listing);
     let (followed, streams) = blocking({
         let prefix = prefix.clone();
         move || (of.aggregates().definitions(), listing.streams(&prefix, "", usize::MAX).listed)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::feed::FeedCursor;
 use anabranch_core::{Context, Refusal};
-use anabranch_proto::convert::{invalid, refusal_status};
+use anabranch_proto::convert::{beyond, invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_views::aggregates::{AggregateError, causes};
 use anabranch_views::pace::Pace;
@@ -86,7 +86,7 @@ impl Aggregates {
 
     /// Returns the declarations that a cursor must have passed, or its copy begins again.
     async fn rebuilds(&self, category: &str) -> Result<Context, Status> {
-        let rebuilds = self.gateway.shards().first().aggregates().rebuilds(category).await;
+        let rebuilds = self.gateway.first_shard().aggregates().rebuilds(category).await;
         rebuilds.map_err(|error| refused(error.into()))
     }
 
@@ -99,7 +99,7 @@ impl Aggregates {
         if request.cursor.is_empty() {
             return Ok(None);
         }
-        let wrong = |problem: &str| invalid("cursor", problem, 0, 0);
+        let wrong = |problem: &str| invalid("cursor", problem);
         let cursor = FeedCursor::decode(request.cursor.clone());
         let cursor = cursor.map_err(|error| wrong(&error.to_string()))?;
         let shards = self.gateway.shards();
@@ -182,7 +182,7 @@ impl Aggregates {
 fn wait(ms: u32) -> Result<Duration, Status> {
     if ms > WAIT_MS_MAX {
         let problem = format!("is {ms}, at most {WAIT_MS_MAX} are allowed");
-        return Err(invalid("wait_ms", &problem, WAIT_MS_MAX.into(), ms.into()));
+        return Err(beyond("wait_ms", &problem, WAIT_MS_MAX.into(), ms.into()));
     }
     Ok(Duration::from_millis(ms.into()))
 }

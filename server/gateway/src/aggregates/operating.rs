@@ -11,7 +11,7 @@ use anabranch_core::event::{ProducerTag, category};
 use anabranch_core::json::{Json, Unfit, vet};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, EventId, ProducerId, RegionName, rights};
-use anabranch_proto::convert::{Problem, invalid, refusal_status};
+use anabranch_proto::convert::{Problem, beyond, invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_shard::Shard;
 use bytes::Bytes;
@@ -170,7 +170,7 @@ impl Aggregates {
             call.via.check_residence(&stream, &residence)?;
             (sent, is_placed) = (placed?, true);
         }
-        let holders = || shard.state().region(|region| holders_of_rights(region, &stream));
+        let holders = || shard.region(|region| holders_of_rights(region, &stream));
         let mut operations = Vec::with_capacity(sent.len());
         for (nth, (json, former)) in sent.into_iter().zip(former_names).enumerate() {
             for one in read(json, &definition, holders).map_err(|problem| wrong(nth, &problem))? {
@@ -202,7 +202,7 @@ fn hash_of(request: &v1::PrepareRequest) -> String {
 }
 
 fn wrong(nth: usize, problem: &str) -> Status {
-    invalid(&format!("operations[{nth}]"), problem, 0, 0)
+    invalid(&format!("operations[{nth}]"), problem)
 }
 
 fn check_count(count: usize) -> Result<(), Status> {
@@ -210,7 +210,7 @@ fn check_count(count: usize) -> Result<(), Status> {
         return Ok(());
     }
     let problem = format!("has {count} operations instead of 1 to {OPERATIONS}");
-    Err(invalid("operations", &problem, OPERATIONS as u64, count as u64))
+    Err(beyond("operations", &problem, OPERATIONS as u64, count as u64))
 }
 
 fn parse(operations: &[String]) -> Result<Vec<Json>, Status> {

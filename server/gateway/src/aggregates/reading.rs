@@ -62,7 +62,7 @@ impl Reading {
             let definitions = Target::Stream(Definition::stream_of(category(&self.stream)));
             let targets = vec![Target::Stream(self.stream.clone()), definitions];
             let mut seen = covering(&self.shard, targets).await;
-            let events = self.shard.state().region(|region| revisions(region, &self.stream));
+            let events = self.shard.region(|region| revisions(region, &self.stream));
             tries -= 1;
             if events == wire.events || tries == 0 {
                 seen.merge(&self.seen);

@@ -297,7 +297,7 @@ impl Appends {
             let spare = has_more_to_try.then(|| SpareAppend::of(&mut append));
             let fence = match hops {
                 0 => Fence::default(),
-                _ => shard.state().region(|region| Fence::raise(region, &mut append, is_homed))?,
+                _ => shard.region(|region| Fence::raise(region, &mut append, is_homed))?,
             };
             let sequenced = self.sequence_here(shard, append, &mut admitted).await;
             let error = match sequenced {
@@ -563,7 +563,7 @@ fn has_home(shard: &Shard, append: &Append) -> bool {
     }) {
         return true;
     }
-    shard.state().region(|region| {
+    shard.region(|region| {
         let homes = region.homes();
         let has_home = |stream: &str| {
             is_of_classes(stream) || homes.of(stream).is_some() || timer::parts(stream).is_some()
@@ -579,7 +579,7 @@ fn check_regions(shard: &Shard, regions: u32) -> Result<(), Invalid> {
     if regions <= 1 {
         return Ok(());
     }
-    shard.state().region(|region| {
+    shard.region(|region| {
         let own = region.origin().map(|own| &own.region);
         let members = region.members().len() as u64;
         // Other regions take no events from a parked one, until it returns.

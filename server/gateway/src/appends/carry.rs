@@ -26,16 +26,15 @@ use anabranch_proto::carried::{self, Carried, CarriedAppend};
 use anabranch_proto::{internal, v1};
 use anabranch_shard::{Shard, founders_as_answer};
 use bytes::Bytes;
+pub(crate) use fence::Fence;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::residency::check_receiver;
-use crate::{Append, AppendError, Appended, Appends, Call, Failed, Gateway, WeakGateway, wire};
-
 #[cfg(doc)]
 use crate::forward;
-pub(crate) use fence::Fence;
+use crate::{Append, AppendError, Appended, Appends, Call, Failed, Gateway, WeakGateway, wire};
 
 /// Function that answers a call of the public API that the named region has passed to this one. The gateway
 /// itself knows no calls.
@@ -148,11 +147,9 @@ impl Appends {
             .iter()
             .any(|event| [access::STREAM, access::AUDIT].contains(&category(&event.stream)))
         {
-            return Err(Invalid::new(
+            return Err(Invalid::of(
                 "events.stream",
                 "each region writes access and audit in its own name",
-                0,
-                0,
             )
             .into());
         }
@@ -221,13 +218,13 @@ impl Answer for Answerer {
             let shard = gateway.shards().get(shard);
             Ok(match (Carried::decode(question), shard) {
                 (Err(error), _) => {
-                    let unreadable = Invalid::new("request", error.to_string(), 0, 0);
+                    let unreadable = Invalid::of("request", error.to_string());
                     carried::appended(Err(Failed::from(unreadable).into()))
                 }
                 (Ok(_), Err(_)) => return Err(NotReady),
                 // Guests and sealed regions only read. A new member may know of its admission before this node.
                 (Ok(Carried::Append(_) | Carried::HandOver(_) | Carried::Rights(_)), Ok(shard))
-                    if !shard.state().region(|region| region.regions().contains(from)) =>
+                    if !shard.region(|region| region.regions().contains(from)) =>
                 {
                     return Err(NotReady);
                 }
@@ -258,7 +255,7 @@ impl Answer for Answerer {
                     carried::answered(shard.give_payloads(from, asked).await)
                 }
                 (Ok(Carried::Founders), Ok(shard)) => {
-                    shard.state().region(|region| founders_as_answer(region.founders()))
+                    shard.region(|region| founders_as_answer(region.founders()))
                 }
                 (Ok(Carried::HandOver(token)), Ok(shard)) => carried::answered(
                     gateway.admin().hand_over(from, shard, token, within).await.map_err(Into::into),

@@ -98,7 +98,7 @@ impl Appends {
     }
 
     fn is_abroad(&self, shard: &Shard, condition: &Condition) -> bool {
-        shard.state().region(|region| {
+        shard.region(|region| {
             let home = region.homes().of(condition.within.name());
             home.is_some_and(|home| home.region != *self.gateway.identity().region())
         })
@@ -116,7 +116,7 @@ pub(crate) async fn needed_by(
     let after = &condition.after;
     let mut needed = after.given();
     // Without a stamp, nothing could tell the passed events from new ones with their numbers.
-    if let Some(own) = shard.state().region(|region| region.origin().cloned())
+    if let Some(own) = shard.region(|region| region.origin().cloned())
         && !after.last_stamps().any(|last| last.origin == own && last.seq >= after.seq(&own))
     {
         needed.advance(&own, after.seq(&own));

@@ -25,9 +25,8 @@ use tokio::time::Instant;
 
 use super::admit::streams_of;
 use super::retry::{Sent, unreadable};
-use crate::Appends;
-use crate::Call;
 use crate::reads::outcomes::outcomes;
+use crate::{Appends, Call};
 
 /// An append whose stored events are being left out.
 struct Rest {
@@ -120,7 +119,7 @@ impl Appends {
         }
         let problem =
             "belongs to an event that has lost a conflict; give the new decision a new id";
-        Err(Refusal::Invalid(Invalid::new("events.id", problem, 0, 0)).into())
+        Err(Refusal::Invalid(Invalid::of("events.id", problem)).into())
     }
 }
 

@@ -29,8 +29,7 @@ impl Appends {
         if call.is_forwarded || call.hops > 0 || !events.iter().any(|one| one.is_of_the_store()) {
             return None;
         }
-        let reach =
-            self.gateway.shard_of_access().state().region(|region| region.reach_of(events))?;
+        let reach = self.gateway.region(|region| region.reach_of(events))?;
         let within = with_margin(call.within.unwrap_or(self.gateway.settings().append_within));
         let wait = append.regions_within.unwrap_or(CONFIRMED_WITHIN).min(within);
         Some(Confirmation { reach, deadline: Instant::now() + wait })
@@ -56,7 +55,7 @@ impl Appends {
             let mut applied = shard.state().applied();
             loop {
                 applied.borrow_and_update();
-                let checked = shard.state().region(|region| region.check_in_force(reach, &written));
+                let checked = shard.region(|region| region.check_in_force(reach, &written));
                 let unconfirmed = match checked {
                     Ok(regions) => break reached.push(regions),
                     Err(unconfirmed) => unconfirmed,

@@ -16,7 +16,7 @@ pub(crate) async fn mark(shard: &Shard, events: &mut [Event]) -> Result<(), Refu
             continue;
         }
         event.metadata.remove(CLOSES);
-        if event.kind == TOMBSTONED && shard.state().region(Region::has_safe_defaults) {
+        if event.kind == TOMBSTONED && shard.region(Region::has_safe_defaults) {
             event.metadata.insert(CLOSES.to_owned(), String::new());
         }
         if ends || changes_rights {

@@ -42,7 +42,7 @@ fn check_scope(scope: &Scope) -> Result<(), Invalid> {
         Scope::Category(name) => Categories::parse(FIELD, name).map(drop),
         Scope::Stream(name) if class::is_pattern(name) => {
             let problem = "ends in '*', but names one stream; set the policy for a category, or for a pattern of categories";
-            Err(Invalid::new("stream", problem, 0, 0))
+            Err(Invalid::of("stream", problem))
         }
         Scope::Stream(name) => check_spelling("stream", name),
     }

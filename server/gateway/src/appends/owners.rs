@@ -38,7 +38,7 @@ impl Appends {
         exists: &(dyn Fn(&Region) -> bool + Sync),
         deadline: Instant,
     ) -> Result<Option<Vec<Expectation>>, Refusal> {
-        let shard = self.gateway.shards().first();
+        let shard = self.gateway.first_shard();
         let deadline = deadline.min(Instant::now() + ATTEMPT);
         let mut candidate = Candidate::default();
         let mut rival_since = None;
@@ -48,7 +48,7 @@ impl Appends {
                 .await
                 .map_err(|error| Refusal::no_leader(format!("cannot read the claims: {error}")))?;
             let heard = shard.heard();
-            let step = shard.state().region(|region| {
+            let step = shard.region(|region| {
                 let is_current = |on: &Expectation| *on == as_it_is(region, &on.stream);
                 if exists(region) {
                     None
@@ -90,7 +90,7 @@ impl Appends {
     ) -> BoxFuture<'a, Result<Vec<RegionName>, Refusal>> {
         Box::pin(async move {
             let own = self.gateway.identity().region();
-            let mut others = shard.state().region(|region| region.members().to_vec());
+            let mut others = shard.region(|region| region.members().to_vec());
             others.retain(|name| name != own);
             let links =
                 self.gateway.gossip().map(|gossip| gossip.links(shard.id())).unwrap_or_default();
@@ -138,7 +138,7 @@ impl Appends {
         };
         let is_new =
             |region: &Region| region.groups().named(name).is_err() && region.inactive().is_none();
-        (home == *self.gateway.identity().region() && shard.state().region(is_new))
+        (home == *self.gateway.identity().region() && shard.region(is_new))
             .then(|| (name.to_owned(), number))
     }
 }

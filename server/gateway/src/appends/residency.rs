@@ -28,7 +28,7 @@ pub(crate) fn keep_holders(
 pub(crate) fn take_holders(submission: &mut Submission) -> Result<(), Invalid> {
     for (nth, event) in (0..).zip(&mut submission.request.events) {
         if let Some(text) = event.metadata.remove(HOLDERS_KEY) {
-            let wrong = |_| Invalid::new("events.metadata", "has `$holders` without regions", 0, 0);
+            let wrong = |_| Invalid::of("events.metadata", "has `$holders` without regions");
             submission.earlier_holders.insert(nth, text.parse().map_err(wrong)?);
         }
     }
@@ -41,7 +41,7 @@ pub(crate) fn check_receiver(
     append: &Append,
     to: &RegionName,
 ) -> Result<(), Refusal> {
-    shard.state().region(|region| {
+    shard.region(|region| {
         let mut ruled = append.submission.ruled(region.residency());
         let Some((stream, holders)) = ruled.find(|(_, holders)| !holders.contains(to)) else {
             return Ok(());
@@ -54,7 +54,7 @@ pub(crate) fn check_receiver(
         let problem = format!(
             "the append belongs in {to}, which may not hold the payloads of {stream:.80}; {remedy} to one of {holders}"
         );
-        Err(Refusal::NotNow(Invalid::new("home", problem, 0, 0)))
+        Err(Refusal::NotNow(Invalid::of("home", problem)))
     })
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn check_holders(shard: &Shard, append: &Append) -> Result<(), Invali
     if *regions <= 1 {
         return Ok(());
     }
-    shard.state().region(|region| {
+    shard.region(|region| {
         let mut left: Vec<_> = region.members().iter().collect();
         for (stream, holders) in submission.ruled(region.residency()) {
             left.retain(|member| holders.contains(member));

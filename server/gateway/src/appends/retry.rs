@@ -35,7 +35,7 @@ impl Sent {
         let request = &submission.request;
         let events = &request.events;
         let has_tags = events.iter().any(|event| event.tags().next().is_some());
-        let has_rules = shard.state().region(|region| !region.residency().is_empty());
+        let has_rules = shard.region(|region| !region.residency().is_empty());
         Self {
             tags: events.iter().take_while(|_| has_tags).map(|event| hash(event.tags())).collect(),
             plain: plain.or_else(|| has_rules.then(|| request.clone())),
@@ -135,7 +135,7 @@ pub(crate) async fn take_recovered_ids(
     account: &Account,
     request: &mut Request,
 ) -> Result<(), StoreError> {
-    let first = |tag| shard.state().region(|region| region.receipt_of(tag));
+    let first = |tag| shard.region(|region| region.receipt_of(tag));
     let first = request.producer.and_then(first);
     let Some(first) = first.filter(|first| first.content != request.content_hash()) else {
         return Ok(());

@@ -132,7 +132,7 @@ impl Appends {
         let stream = check_name("stream", asked.stream, limits)?;
         let field = check_name("field", asked.field, limits)?;
         if asked.wanted == 0 {
-            return Err(Invalid::new("wanted", "is 0", 0, 0).into());
+            return Err(Invalid::of("wanted", "is 0").into());
         }
         if has_home(shard, &stream) {
             return Ok(RightsPassed::default());
@@ -142,7 +142,7 @@ impl Appends {
             return Ok(RightsPassed::default());
         }
         let own = self.gateway.identity().region();
-        let (mut held, all, debt) = shard.state().region(|region| {
+        let (mut held, all, debt) = shard.region(|region| {
             let rights = region.rights();
             let held_in = |region: &RegionName| rights.held(region, &counter);
             let debt = rights.debt_at(from, &counter, held_in).saturating_sub(held_in(from));
@@ -186,7 +186,7 @@ pub(crate) fn pass(counter: &Counter, amount: u64, to: &RegionName) -> Append {
 
 /// Returns whether the stream has a home. Then only one region writes it, and others cannot pass anything on.
 fn has_home(shard: &Shard, stream: &str) -> bool {
-    shard.state().region(|region| region.homes().of(stream).is_some())
+    shard.region(|region| region.homes().of(stream).is_some())
 }
 
 /// Returns whether regions may ask each other for rights to a counter, by the newest definition that is

@@ -97,7 +97,7 @@ impl Appends {
             result = self.check_payloads(shard, account, &request.events).await;
         }
         result.or_else(|refusal| {
-            shard.state().region(|region| region.remembers(request)).then_some(()).ok_or(refusal)
+            shard.region(|region| region.remembers(request)).then_some(()).ok_or(refusal)
         })
     }
 
@@ -124,7 +124,7 @@ impl Appends {
             return Ok(());
         }
         let events = events.to_vec();
-        let origin = shard.state().region(|region| region.origin().cloned());
+        let origin = shard.region(|region| region.origin().cloned());
         let now = Stamp::from_unix_ms(self.gateway.clock().unix_ms());
         account
             .append_work(move |awaited| {
@@ -139,7 +139,7 @@ impl Appends {
                     let refuse = |problem: String| {
                         let problem =
                             format!("{:.80} of category {category:.80} {problem}", event.kind);
-                        Invalid::new(format!("events[{nth}].payload"), problem, 0, 0)
+                        Invalid::of(format!("events[{nth}].payload"), problem)
                     };
                     if let Some(schema) = schemas.get(category) {
                         let checked = schema.check(&event.kind, &event.payload);
@@ -174,7 +174,7 @@ impl Appends {
             return Ok(());
         };
 
-        let invalid = |problem| Invalid::new("schema", problem, 0, 0);
+        let invalid = |problem| Invalid::of("schema", problem);
         if events.len() > 1 || event.kind != EVENT_TYPE {
             return Err(invalid(format!(
                 "must be the only event of its append, of type {EVENT_TYPE}"

@@ -19,14 +19,14 @@ pub(crate) fn check(nth: usize, event: &Event) -> Result<(), Invalid> {
     }
     if event.metadata.contains_key(FORGOTTEN) && !event.payload.is_empty() {
         let problem = format!("may not have {FORGOTTEN}, because the event has a payload");
-        return Err(Invalid::new(format!("events[{nth}].metadata"), problem, 0, 0));
+        return Err(Invalid::of(format!("events[{nth}].metadata"), problem));
     }
     let Some(subject) = event.subject() else { return Ok(()) };
     check_group("subject", subject)?;
     let is_prepare = event.stream.starts_with(prepared::PREFIX) && event.kind == prepared::PREPARED;
     if event.is_of_the_store() && !is_prepare && event.scheduled_stream().is_none() {
         let problem = "may name no subject, because the stream or the type begins with '$'";
-        return Err(Invalid::new(format!("events[{nth}].metadata"), problem, 0, 0));
+        return Err(Invalid::of(format!("events[{nth}].metadata"), problem));
     }
     Ok(())
 }
@@ -36,18 +36,16 @@ pub(crate) fn only_one(events: &[Event]) -> Result<Option<String>, Invalid> {
     let mut subjects = events.iter().filter_map(Event::subject);
     let first = subjects.next();
     if subjects.any(|other| Some(other) != first) {
-        return Err(Invalid::new(
+        return Err(Invalid::of(
             "events",
             "name several subjects, but a transaction may have only one",
-            0,
-            0,
         ));
     }
     Ok(first.map(str::to_owned))
 }
 
 pub(crate) fn refusal(problem: impl ToString) -> Refusal {
-    Refusal::NotNow(Invalid::new("subject", problem.to_string(), 0, 0))
+    Refusal::NotNow(Invalid::of("subject", problem.to_string()))
 }
 
 /// Encrypts the payloads that have a subject. Returns the request as it was, if a retry has to be compared with it.
@@ -71,7 +69,7 @@ pub(crate) async fn encrypt(
         shard.state().keys().cloned().ok_or_else(|| refusal(KeyError::NoMaster))?;
     if let Some(subject) =
         request.events.iter().filter_map(Event::subject).find(|subject| keys.is_forgotten(subject))
-        && !shard.state().region(|region| region.remembers(request))
+        && !shard.region(|region| region.remembers(request))
     {
         return Err(refusal(format!("{subject} is forgotten, and gets no more events")));
     }

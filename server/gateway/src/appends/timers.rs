@@ -20,9 +20,8 @@ use crate::AppendError;
 
 /// Checks the `nth` event of an append, which is in the stream of a timer. Returns the event that it schedules.
 pub(crate) fn check(nth: usize, record: &Event, limits: &Limits) -> Result<Option<Event>, Invalid> {
-    let wrong = |field: &str, problem: &str| {
-        Err(Invalid::new(format!("events[{nth}].{field}"), problem, 0, 0))
-    };
+    let wrong =
+        |field: &str, problem: &str| Err(Invalid::of(format!("events[{nth}].{field}"), problem));
     let Some((stream, id)) = timer::parts(&record.stream) else {
         return wrong("stream", "begins with '$', so it can have no timer");
     };
@@ -59,7 +58,7 @@ pub(crate) async fn cancel_with_deletions(shard: &Shard, account: &Account, even
     for marker in events.iter_mut().filter(|event| is_marker(&event.kind)) {
         marker.metadata.remove(CANCEL_KEY);
         let stream = marker.stream.clone();
-        let listing = shard.state().region(|region| {
+        let listing = shard.region(|region| {
             (region.fires_timers_of(&stream) && !was_stored(marker)).then(|| region.listing())
         });
         // The key reserves room for the cancellations, so it is set only if there are some.

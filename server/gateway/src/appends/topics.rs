@@ -21,11 +21,10 @@ impl Appends {
         deadline: Instant,
     ) -> Result<(), Refusal> {
         let first = category(&append.submission.request.events[0].stream);
-        if shard.state().region(|region| has_needless_home(region, first)) {
+        if shard.region(|region| has_needless_home(region, first)) {
             self.end_home(first, deadline).await;
         }
-        while let Some(shape) =
-            shard.state().region(|region| kind::to_convert(region, &append.submission))
+        while let Some(shape) = shard.region(|region| kind::to_convert(region, &append.submission))
         {
             match self.convert_topic(&shape, deadline).await {
                 Ok(written) => append.seen.merge(&written),
@@ -55,7 +54,7 @@ impl Appends {
     }
 
     async fn end_home(&self, category: &str, deadline: Instant) -> Option<Context> {
-        let epoch = self.gateway.shard_of_access().state().region(|region| {
+        let epoch = self.gateway.region(|region| {
             region.stream(&kind::homed_for_topic(category).stream)?;
             Some(region.homes().next_epoch(category))
         })?;

@@ -57,16 +57,15 @@ impl Appends {
     pub async fn decide(
         &self,
         call: Call,
-        request: v1::DecideTransactionRequest,
+        asked: v1::DecideTransactionRequest,
     ) -> Result<v1::DecideTransactionResponse, Status> {
-        let asked = request;
         let v1::DecideTransactionRequest { ticket, commit, session_token } = asked.clone();
         let decision = if required("commit", commit)? { Decision::Commit } else { Decision::Abort };
         let ticket = v1::Dot::decode(ticket)
             .ok()
             .and_then(|dot| Dot::try_from(dot).ok())
             .filter(|dot| dot.seq.0 > 0);
-        let ticket = ticket.ok_or_else(|| invalid("ticket", "is not a transaction id", 0, 0))?;
+        let ticket = ticket.ok_or_else(|| invalid("ticket", "is not a transaction id"))?;
         let mut seen = wire::read_token(session_token).map_err(Failed::from)?;
         seen.context.advance(&ticket.origin, ticket.seq);
         let shard = self.gateway.shards().get(ticket.origin.shard)?;
@@ -84,10 +83,9 @@ impl Appends {
     #[anabranch_base::boxed]
     pub async fn in_doubt(
         &self,
-        call: Call,
+        Call { pass, .. }: Call,
         request: v1::InDoubtRequest,
     ) -> Result<v1::InDoubtResponse, Status> {
-        let pass = Arc::clone(&call.pass);
         if !pass.may(&Rule::OPERATE) {
             pass.check_some(&Verb::Append.on(Streams::ALL)).map_err(refusal_status)?;
         }
@@ -132,9 +130,8 @@ fn in_doubt(
     after: &str,
 ) -> Result<v1::InDoubtResponse, Status> {
     let streams = [prepared::PREFIX, plain(prefix)].concat();
-    let page = |shard: &Shard| {
-        shard.state().region(|region| region.listing()).streams(&streams, after, PAGE)
-    };
+    let page =
+        |shard: &Shard| shard.region(|region| region.listing()).streams(&streams, after, PAGE);
     let pages: Vec<_> = shards.iter().map(page).collect();
     // All pages end where the shortest one does.
     let next = pages
@@ -159,7 +156,7 @@ fn in_doubt(
             .state()
             .store()
             .read_revision(&stream.name, stream.events - 1)
-            .map_err(|error| of_read(error.into()))?;
+            .map_err(of_read)?;
         if let Some(prepare) = last
             && pass.sees_transaction(shard, name, &prepare).map_err(refusal_status)?
         {

@@ -73,10 +73,10 @@ impl Appends {
             events.iter().position(|event| event.id.is_some() || event.is_of_the_store())
         {
             let problem = "may have no id, and no stream or type that begins with '$': its commit could be refused";
-            return Err(Invalid::new(format!("events[{nth}]"), problem, 0, 0).into());
+            return Err(Invalid::of(format!("events[{nth}]"), problem).into());
         }
         check_writer(&call.pass, &events)?;
-        let home = shard.state().region(|region| {
+        let home = shard.region(|region| {
             events.iter().find_map(|event| Some(region.homes().of(&event.stream)?.region.clone()))
         });
         let name = check_group("name", &name)?;
@@ -138,7 +138,7 @@ impl Appends {
         let Some((why, (_, writer))) = why.zip(prepared::parts(&prepare.event.stream)) else {
             return Err(failed);
         };
-        let heir = shard.state().region(|region| region.membership().heir(&writer).cloned());
+        let heir = shard.region(|region| region.membership().heir(&writer).cloned());
         let decider = heir.unwrap_or(writer);
         if decider != *self.gateway.identity().region() {
             return Ok(Decided::Ask(decider));
@@ -186,7 +186,7 @@ impl Appends {
                 may_end_any || has_events || call.pass.sees_transaction(shard, name, prepare)?;
             let of = if is_named { format!(" of {stream}") } else { String::new() };
             let problem = format!("this transaction{of} is {opposite}");
-            let refusal = || Refusal::NotNow(Invalid::new("ticket", problem, 0, 0));
+            let refusal = || Refusal::NotNow(Invalid::of("ticket", problem));
             return if *before.event.kind == *kind { Ok(seen) } else { Err(refusal().into()) };
         }
         let events = match decision {
@@ -195,18 +195,16 @@ impl Appends {
         };
         // Such a prepare was not made by this gateway, and nobody has checked these events.
         if events.iter().any(Event::is_of_the_store) {
-            return Err(Invalid::new(
+            return Err(Invalid::of(
                 "ticket",
                 "names events of the store, so it can only be aborted",
-                0,
-                0,
             )
             .into());
         }
         let mut submission = decided(stream, prepare.revision, kind, events);
         if let Some(label) = prepare.event.holders() {
             let held = prepare.held();
-            shard.state().region(|region| {
+            shard.region(|region| {
                 let had = |stream: &str| region.residency().holders_in_copy(stream, &label, &held);
                 keep_holders(region, &mut submission, had);
             });
@@ -308,7 +306,7 @@ fn find(
         let is_prepare = event.kind == PREPARED && event.stream.starts_with(prepared::PREFIX);
         is_prepare.then(|| slice.source.keep(&event))
     });
-    let unknown = || Refusal::from(Invalid::new("ticket", "names no transaction", 0, 0));
+    let unknown = || Refusal::from(Invalid::of("ticket", "names no transaction"));
     let prepare = prepare.ok_or_else(unknown)?;
     let stream = &prepare.event.stream;
     let next = prepare.revision + 1;

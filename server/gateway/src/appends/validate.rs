@@ -50,7 +50,7 @@ pub fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
     let Submission { request, expectations, condition, .. } = &append.submission;
     let events = &request.events;
     if events.is_empty() {
-        return Err(Invalid::new("events", "is empty", 0, 0));
+        return Err(Invalid::of("events", "is empty"));
     }
     at_most("events", "events", limits.append_events, events.len())?;
     at_most("expectations", "expectations", limits.append_streams, expectations.len())?;
@@ -61,13 +61,13 @@ pub fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
         if repeated == Some(nth) {
             let field = format!("events[{nth}].id");
             let problem = "is the id of another event of its stream in this append";
-            return Err(Invalid::new(field, problem, 0, 0));
+            return Err(Invalid::of(field, problem));
         }
     }
     at_most("events", "bytes", limits.append_bytes, bytes)?;
     check_expectations(expectations, limits)?;
     if request.producer.is_some_and(|producer| producer.sequence == 0) {
-        return Err(Invalid::new("producer.sequence", "is 0, the first is 1", 0, 0));
+        return Err(Invalid::of("producer.sequence", "is 0, the first is 1"));
     }
     check_streams(&append.submission, limits)?;
     let entries: usize = events.iter().map(|event| event.metadata.len()).sum();
@@ -76,7 +76,7 @@ pub fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
         check_condition(condition, limits)?;
         if events[0].metadata.contains_key(CONDITION_KEY) {
             let problem = "has the key `$condition`, under which the node stores the condition";
-            return Err(Invalid::new("events[0].metadata", problem, 0, 0));
+            return Err(Invalid::of("events[0].metadata", problem));
         }
         weight += condition.query.names().map(|name| name.len() + ENTRY_WEIGHT).sum::<usize>();
     }
@@ -120,11 +120,11 @@ pub fn check_condition(condition: &Condition, limits: &Limits) -> Result<(), Inv
     };
     if let Some(name) = within.filter(|name| name.starts_with('$')) {
         let problem = format!("names {name}, but a condition cannot look into system streams");
-        return Err(Invalid::new("condition.query", problem, 0, 0));
+        return Err(Invalid::of("condition.query", problem));
     }
     if !condition.fits_cursor() {
         let problem = "is the cursor of a narrower read, which may have passed over matching events; read with the query and the streams of the condition";
-        return Err(Invalid::new("condition.after", problem, 0, 0));
+        return Err(Invalid::of("condition.after", problem));
     }
     Ok(())
 }
@@ -151,7 +151,7 @@ pub fn check_query(
         Within::All => Ok(()),
         Within::Category(name) if name.contains('-') => {
             let problem = "has a '-', so no stream belongs to it";
-            Err(Invalid::new(format!("{field}.category"), problem, 0, 0))
+            Err(Invalid::of(format!("{field}.category"), problem))
         }
         Within::Category(name) => check_text(format_args!("{field}.category"), name, limits),
         Within::Stream(name) => check_text(format_args!("{field}.stream"), name, limits),
@@ -161,7 +161,7 @@ pub fn check_query(
 fn check_tag(field: impl fmt::Display, tag: &str) -> Result<(), Invalid> {
     if tag.is_empty() || tag.contains(char::is_control) {
         let problem = "has a tag that is empty or holds a control character";
-        return Err(Invalid::new(field.to_string(), problem, 0, 0));
+        return Err(Invalid::of(field.to_string(), problem));
     }
     at_most(field, "bytes in a tag", TAG_BYTES, tag.len())
 }
@@ -178,7 +178,7 @@ fn check_tags(field: fmt::Arguments<'_>, event: &Event) -> Result<(), Invalid> {
 /// Checks the name of something that is asked for.
 pub fn check_name(field: &str, name: String, limits: &Limits) -> Result<String, Invalid> {
     if name.is_empty() {
-        return Err(Invalid::new(field, "is empty", 0, 0));
+        return Err(Invalid::of(field, "is empty"));
     }
     at_most(field, "bytes", limits.name_bytes, name.len())?;
     Ok(name)
@@ -219,7 +219,7 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
     check_text(format_args!("events[{nth}].stream"), &event.stream, limits)?;
     if event.stream == members::STREAM {
         let problem = "is the stream in which regions vote; clients cannot append to it";
-        return Err(Invalid::new(format!("events[{nth}].stream"), problem, 0, 0));
+        return Err(Invalid::of(format!("events[{nth}].stream"), problem));
     }
     check_text(format_args!("events[{nth}].type"), &event.kind, limits)?;
     SystemStream::of(&event.stream).map_or(Ok(()), |system| super::names::check(system, event))?;
@@ -241,21 +241,21 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
     at_most(metadata, "entries", limits.metadata_entries, event.metadata.len() - added_entries)?;
     if event.metadata.keys().any(|key| key.is_empty() || key.chars().any(char::is_control)) {
         let problem = "has a key that is empty or holds a control character";
-        return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
+        return Err(Invalid::of(metadata.to_string(), problem));
     }
     if event.metadata.get(TIME_KEY).is_some_and(|time| parse_time(time).is_none()) {
         let problem = "has a `$time` that is not a number of milliseconds since 1970";
-        return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
+        return Err(Invalid::of(metadata.to_string(), problem));
     }
     subjects::check(nth, event)?;
     if event.kind == WITHHELD || event.metadata.contains_key(WITHHELD) {
         let part = if event.kind == WITHHELD { "type" } else { "metadata" };
         let problem = "has `$withheld`, which marks a placeholder; read the event in a region that holds its payload";
-        return Err(Invalid::new(format!("events[{nth}].{part}"), problem, 0, 0));
+        return Err(Invalid::of(format!("events[{nth}].{part}"), problem));
     }
     if event.metadata.contains_key(HOLDERS_KEY) {
         let problem = "has `$holders`, which marks a copy of a resident event; only a residency rule chooses holders";
-        return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
+        return Err(Invalid::of(metadata.to_string(), problem));
     }
     Ok(event.stream.len() + event.kind.len() + bytes + event.payload.len())
 }
@@ -272,7 +272,7 @@ fn added_by_recovery(event: &Event) -> (usize, usize) {
 /// Checks the name of a stream or of a type that is written.
 fn check_text(field: impl fmt::Display, name: &str, limits: &Limits) -> Result<(), Invalid> {
     if name.is_empty() {
-        return Err(Invalid::new(field.to_string(), "is empty", 0, 0));
+        return Err(Invalid::of(field.to_string(), "is empty"));
     }
     let limit = limits.name_bytes + usize::from(planted::is(Bug::LimitOneMore));
     at_most(&field, "bytes", limit, name.len())?;
@@ -280,7 +280,7 @@ fn check_text(field: impl fmt::Display, name: &str, limits: &Limits) -> Result<(
         None => Ok(()),
         Some(at) => {
             let problem = format!("holds a control character, as character {at}");
-            Err(Invalid::new(field.to_string(), problem, 0, 0))
+            Err(Invalid::of(field.to_string(), problem))
         }
     }
 }
@@ -292,7 +292,7 @@ fn check_expectations(expectations: &[Expectation], limits: &Limits) -> Result<(
         check_text(field, &expectation.stream, limits)?;
         if !named.insert(&*expectation.stream) {
             let problem = format!("{} is named twice", expectation.stream);
-            return Err(Invalid::new(field.to_string(), problem, 0, 0));
+            return Err(Invalid::of(field.to_string(), problem));
         }
     }
     Ok(())

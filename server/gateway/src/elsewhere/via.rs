@@ -22,7 +22,7 @@ impl Via {
     pub(super) fn read(call: &Call) -> Result<Self, Status> {
         let names = call.via.split(',').filter(|name| !name.is_empty());
         let regions: Result<_, _> = names.map(RegionName::new).collect();
-        regions.map(Self).map_err(|error| invalid(VIA, &error.to_string(), 0, 0))
+        regions.map(Self).map_err(|error| invalid(VIA, &error.to_string()))
     }
 
     /// Returns true if a past or present rule over a category excludes one of these regions.
@@ -65,7 +65,7 @@ pub(super) fn is_resident(
         _ => None,
     };
     let Some(name) = name else { return Ok(false) };
-    gateway.shards().first().state().region(|region| {
+    gateway.region(|region| {
         region.residency().check(&name, to)?;
         Ok(region.residency().holders(&name).is_some())
     })

@@ -29,7 +29,7 @@ impl Groups {
     pub(crate) async fn await_group(&self, shard: &Shard, name: &str) -> Result<(), Status> {
         let exists = |region: &Region| region.groups().named(name).is_ok();
         // Each fetch comes here.
-        if shard.state().region(exists) {
+        if shard.region(exists) {
             return Ok(());
         }
         self.await_arrival(shard, &format!("group {name}"), &groups::stream_of(name), &exists).await
@@ -49,7 +49,7 @@ impl Groups {
         let request =
             v1::ListStreamsRequest { prefix: stream.to_owned(), limit: 1, ..Default::default() };
         // This region is asked too, because its leader may be ahead of this node.
-        let members = shard.state().region(|region| region.members().to_vec());
+        let members = shard.region(|region| region.members().to_vec());
         let mut answers: FuturesUnordered<_> = members
             .iter()
             .map(|region| {
@@ -60,9 +60,9 @@ impl Groups {
         let mut most: u64 = 0;
         loop {
             applied.mark_seen();
-            let held = shards.iter().map(|one| one.state().region(|of| revisions(of, stream)));
+            let held = shards.iter().map(|one| one.region(|of| revisions(of, stream)));
             let is_behind = held.sum::<u64>() < most;
-            if shard.state().region(exists) || (answers.is_empty() && !is_behind) {
+            if shard.region(exists) || (answers.is_empty() && !is_behind) {
                 return Ok(());
             }
             tokio::select! {

@@ -16,6 +16,7 @@ use anabranch_proto::v1::fetch_request::Postponed;
 use anabranch_proto::{Message, v1};
 use anabranch_shard::Shard;
 use anabranch_views::read::Target;
+use fill::{Filled, Filling, IfWithheld};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -27,7 +28,6 @@ use crate::route::{Ask, decoded, other_leader};
 use crate::sessions::token_of;
 use crate::wire::read_receipts;
 use crate::{Call, ClaimError, Failed, Groups, Pass};
-use fill::{Filled, Filling, IfWithheld};
 
 /// Path of the call at the leader that hands the events out.
 pub(crate) const CLAIM: &str = "/anabranch.v1.Groups/Claim";
@@ -82,7 +82,7 @@ impl Groups {
         pass: Arc<Pass>,
         request: v1::FetchRequest,
     ) -> Result<v1::FetchResponse, Status> {
-        self.fetch_from(self.gateway.shards().first(), pass, request, IfWithheld::Placeholder).await
+        self.fetch_from(self.gateway.first_shard(), pass, request, IfWithheld::Placeholder).await
     }
 
     async fn fetch_from(
@@ -118,11 +118,7 @@ impl Groups {
         };
         // Targets of webhooks hold ids that older releases have made without identities.
         let identifies = with_identities
-            && self
-                .gateway
-                .shards()
-                .iter()
-                .any(|any| any.state().region(Region::began_with_safe_defaults));
+            && self.gateway.shards().iter().any(|any| any.region(Region::began_with_safe_defaults));
         let (pass_of_fill, types) = (Arc::clone(&pass), settings.types.clone());
         let filling =
             Filling { state, settings, pass: pass_of_fill, takes_stored, identifies, if_withheld };
@@ -186,7 +182,7 @@ impl Groups {
         shard: &Shard,
         request: v1::FetchRequest,
     ) -> Result<Claimed, Status> {
-        let region = shard.state().region(|region| {
+        let region = shard.region(|region| {
             named(region, &request.group).map(|group| self.dispatcher_of(group))
         })?;
         if region != *self.gateway.identity().region() {
@@ -229,7 +225,7 @@ impl Groups {
         let until = Instant::now() + if at_once { Duration::ZERO } else { WAIT };
         let credits = credits as usize;
         if number == 0 {
-            return Err(invalid("number", "is 0, the first is 1", 0, 0));
+            return Err(invalid("number", "is 0, the first is 1"));
         }
         let mut request = Request {
             member,
@@ -262,9 +258,9 @@ impl Groups {
         };
         let taken = taken.map_err(|error| match error {
             ClaimError::Refused(refusal) => refusal_status(refusal),
-            ClaimError::Store(error) => of_read(error.into()),
+            ClaimError::Store(error) => of_read(error),
         })?;
-        let (timeout, attempts, gap) = shard.state().region(|region| {
+        let (timeout, attempts, gap) = shard.region(|region| {
             let group = named(region, &group)?;
             let Settings { timeout, attempts, .. } = group.settings();
             Ok::<_, Status>((*timeout, *attempts, group.gap().unwrap_or_default().to_owned()))

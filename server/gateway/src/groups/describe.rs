@@ -40,13 +40,12 @@ pub(super) fn describe(
     asked: &v1::DescribeGroupRequest,
     unix_ms: u64,
 ) -> Result<v1::DescribeGroupResponse, Status> {
-    let copy = |shard: &Shard| shard.state().region(|region| named(region, &asked.group).cloned());
+    let copy = |shard: &Shard| shard.region(|region| named(region, &asked.group).cloned());
     let copies = shards.iter().map(copy).collect::<Result<Vec<_>, _>>()?;
     let mut answer = v1::DescribeGroupResponse::default();
     let mut cursor = Cursor::start(ReadOrder::Regional);
     for (shard, group) in shards.iter().zip(&copies) {
-        let lag =
-            Lag::of(&**shard.state(), group, LAG_STEPS).map_err(|error| of_read(error.into()))?;
+        let lag = Lag::of(&**shard.state(), group, LAG_STEPS).map_err(of_read)?;
         answer.lag_events += lag.events;
         answer.lag_bytes += lag.bytes;
         answer.lag_ms = answer
@@ -69,7 +68,7 @@ pub(super) fn describe(
     let mut found = BTreeMap::new();
     for shard in shards {
         let of_shard = reasons::read(shard, &all, |stream| copies[0].settings().has(stream));
-        found.extend(of_shard.map_err(|error| of_read(error.into()))?);
+        found.extend(of_shard.map_err(of_read)?);
     }
     let mut shown = |(dot, failed): (&Dot, &Failed)| {
         let Failure { stream, kind, reason } = found.remove(dot).unwrap_or_default();

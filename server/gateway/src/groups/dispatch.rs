@@ -23,12 +23,11 @@ use anabranch_log::store::StoreError;
 use anabranch_shard::Shard;
 use anabranch_views::read::groups::Search;
 use anabranch_views::retention::GroupTidier;
+pub(crate) use failures::refused_failures;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{Append, AppendError, Call, Failed, Groups};
-
-pub(crate) use failures::refused_failures;
 
 /// Time without a request after which a dispatch is dropped.
 const IDLE: Duration = Duration::from_secs(60);
@@ -165,7 +164,7 @@ impl Groups {
                 let problem = format!(
                     "{dot} is not a failing event that this region hands out for group {name}"
                 );
-                return Err(Refusal::NotNow(Invalid::new("event", problem, 0, 0)).into());
+                return Err(Refusal::NotNow(Invalid::of("event", problem)).into());
             }
             is_end = claim.read(usize::MAX).await?;
         }
@@ -215,7 +214,7 @@ impl Groups {
 
     fn dispatch_for(&self, shard: &Shard, name: &str) -> Result<Arc<Running>, Refusal> {
         let now = Instant::now();
-        shard.state().region(|region| {
+        shard.region(|region| {
             let (group, era) = era_of(shard, region, name)?;
             let own = self.gateway.identity().region();
             if self.dispatcher_of(group) != *own {
@@ -275,8 +274,7 @@ impl Groups {
     ) -> Result<Vec<GroupRefused>, Failed> {
         let mut refused = Vec::new();
         loop {
-            let batch =
-                shard.state().region(|region| next_batch(region, name, &mut open, &mut refused));
+            let batch = shard.region(|region| next_batch(region, name, &mut open, &mut refused));
             let mut batch = batch.map_err(Refusal::from)?;
             if batch.is_empty() {
                 return Ok(refused);
@@ -289,7 +287,7 @@ impl Groups {
             }
             let protected = super::reasons::protect(shard, &mut batch).await;
             protected.map_err(|error| failures::unreadable(&error))?;
-            let retries = shard.state().region(|region| {
+            let retries = shard.region(|region| {
                 region.groups().named(name).map(|group| Retries::of(group, delay))
             });
             let record = Record::Settled(batch.clone()).event(name);
@@ -363,7 +361,7 @@ impl Claim<'_> {
         &self,
         work: impl FnOnce(&mut Dispatch, Duration, &Group) -> T,
     ) -> Result<T, Refusal> {
-        self.shard.state().region(|region| {
+        self.shard.region(|region| {
             let (group, era) = era_of(self.shard, region, self.name)?;
             if era != self.running.era || self.running.is_outdated.load(Ordering::Relaxed) {
                 return Err(Refusal::no_leader(format!("group {} has just changed", self.name)));
@@ -406,7 +404,7 @@ impl Claim<'_> {
         if taken.is_empty() {
             return Ok((taken, false));
         }
-        let (copies, others): (Vec<_>, Vec<_>) = self.shard.state().region(|region| {
+        let (copies, others): (Vec<_>, Vec<_>) = self.shard.region(|region| {
             let (group, _) = era_of(self.shard, region, self.name)?;
             let is_copy = |one: &Receipt| group.has_passed_twin(region.twins(), &one.dot);
             Ok::<_, Refusal>(taken.into_iter().partition(is_copy))

@@ -28,9 +28,8 @@ pub(super) async fn has_fitted(
     name: &str,
     fits: impl Fn(&Settings) -> bool,
 ) -> Result<bool, Status> {
-    let differs = shard
-        .state()
-        .region(|region| region.groups().named(name).is_ok_and(|it| !fits(it.settings())));
+    let differs =
+        shard.region(|region| region.groups().named(name).is_ok_and(|it| !fits(it.settings())));
     if !differs {
         return Ok(false);
     }
@@ -43,7 +42,7 @@ pub(super) async fn has_fitted(
         })
         .map(|()| all)
     });
-    Ok(all.await.map_err(|error| of_read(error.into()))?.iter().any(fits))
+    Ok(all.await.map_err(of_read)?.iter().any(fits))
 }
 
 /// Returns the events that a group has left out at its creation or last reset. Waits for the disk.

@@ -36,7 +36,7 @@ impl Groups {
                 *group.decider(writer, &members) == here
             })
         });
-        let lag = lag.await.map_err(|error| of_read(error.into()))?;
+        let lag = lag.await.map_err(of_read)?;
         // No member in this region can handle a withheld event.
         Ok(lag.events - lag.withheld)
     }

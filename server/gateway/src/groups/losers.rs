@@ -5,12 +5,11 @@ use anabranch_core::declared::Declare;
 use anabranch_core::groups::Settings;
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::{ReadOrder, Region};
-use anabranch_proto::convert::invalid_as;
 use anabranch_shard::Shard;
 use tokio::time::Instant;
-use tonic::{Code, Status};
+use tonic::Status;
 
-use crate::refusal::of_conflict;
+use crate::refusal::{not_now, of_conflict};
 
 /// Refuses a new group that could get losers.
 #[anabranch_base::boxed]
@@ -18,7 +17,7 @@ pub(crate) async fn check_group_gets_none(shard: &Shard, group: &Settings) -> Re
     let failed = |error| of_conflict(error, SESSION_WAIT_DEFAULT);
     let conflicts = shard.conflicts();
     let deciding = if group.category.is_empty() {
-        let listing = shard.state().region(Region::listing);
+        let listing = shard.region(Region::listing);
         if listing.of_category(Declaration::CATEGORY, 0).next().is_none() {
             return Ok(());
         }
@@ -36,12 +35,12 @@ pub(crate) async fn check_group_gets_none(shard: &Shard, group: &Settings) -> Re
         "is not set, but the group would also get the events that lose under the conflict policy of '{name}'. To accept \
          that, pass `count_losers` or `--count-losers`. To prevent conflicts, give the category a home and the policy keep-all"
     );
-    Err(invalid_as(Code::FailedPrecondition, "count_losers", &problem, 0, 0))
+    Err(not_now("count_losers", problem))
 }
 
 /// Refuses a policy that picks winners, for a category or a pattern, if a group would get its losers.
 pub(crate) fn check_no_group(shard: &Shard, name: &str) -> Result<(), Status> {
-    let group = shard.state().region(|region| {
+    let group = shard.region(|region| {
         let mut groups = region.groups().iter();
         groups.find(|(_, group)| overlaps(group.settings(), name)).map(|(group, _)| group.clone())
     });
@@ -50,7 +49,7 @@ pub(crate) fn check_no_group(shard: &Shard, name: &str) -> Result<(), Status> {
         "would have no effect on the consumer group {group}, which gets the losers too. To accept that, set the policy with \
          `anabranch conflicts policy --groups-count-losers`"
     );
-    Err(invalid_as(Code::FailedPrecondition, "policy", &problem, 0, 0))
+    Err(not_now("policy", problem))
 }
 
 /// Returns true if a group may have streams of a category, or of a pattern.

@@ -96,7 +96,7 @@ impl Groups {
     }
 
     fn with_reports<T>(&self, work: impl FnOnce(&mut Reports) -> T) -> Result<T, Refusal> {
-        let leadership = self.gateway.shards().first().raft().leadership().borrow().clone();
+        let leadership = self.gateway.first_shard().raft().leadership().borrow().clone();
         if !leadership.mine {
             return Err(Refusal::no_leader("only the leader knows the workers"));
         }

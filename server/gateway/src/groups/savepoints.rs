@@ -21,6 +21,7 @@ use anabranch_shard::Shard;
 use anabranch_views::read::{Filter, Gaps, Target};
 use anabranch_views::schemas::Lineage;
 use bytes::Bytes;
+use saved::{SELECTION, Saved, Selection};
 use tonic::Status;
 
 use super::named;
@@ -28,7 +29,6 @@ use crate::appends::validate::check_group;
 use crate::refusal::of_read;
 use crate::sessions::token_of;
 use crate::{Append, AppendError, Appended, Call, Failed, Groups, Pass};
-use saved::{SELECTION, Saved, Selection};
 
 /// Time after which this node is likely to hold a savepoint that was just saved.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -57,12 +57,12 @@ impl Groups {
     ) -> Result<SavepointResponse, Status> {
         let declared = selection.map(|json| {
             Selection::declared(&json, &call.pass)
-                .map_err(|error| invalid(SavedFor::SELECTION, &error.to_string(), 0, 0))
+                .map_err(|error| invalid(SavedFor::SELECTION, &error.to_string()))
         });
         let SavepointRequest { name, cursor, session_token, skip_parked } = request;
         call.pass.check_some(&Verb::Consume.on(Streams::ALL)).map_err(refusal_status)?;
         let stream = [SAVEPOINT_PREFIX, check_group("name", &name).map_err(Failed::from)?].concat();
-        let shard = self.gateway.shards().first();
+        let shard = self.gateway.first_shard();
         let seen = self.gateway.await_session(shard, session_token, 0).await?;
         if cursor.is_empty() {
             let exists = |region: &Region| region.stream(&stream).is_some();
@@ -74,16 +74,16 @@ impl Groups {
                 .account
                 .long_work(move |_| Saved::read(&state, &stream))
                 .await
-                .map_err(|error| of_read(error.into()))?;
-            let Saved { cursor, .. } = saved
-                .ok_or_else(|| invalid("name", &format!("there is no savepoint {name}"), 0, 0))?;
+                .map_err(of_read)?;
+            let Saved { cursor, .. } =
+                saved.ok_or_else(|| invalid("name", &format!("there is no savepoint {name}")))?;
             return Ok(SavepointResponse {
                 cursor,
                 session_token: token_of(shard, target, seen).await,
             });
         }
         let place = Cursor::decode(cursor.clone())
-            .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+            .map_err(|error| invalid("cursor", &error.to_string()))?;
         let pass = Arc::clone(&call.pass);
         let mut metadata = pass.authorship();
         if self.gateway.settings().access.is_some() {
@@ -94,12 +94,12 @@ impl Groups {
         if let Some(group) = group {
             self.enter_to_look(shard, &pass, &group, Default::default()).await?;
             for shard in self.gateway.shards().iter().filter(|_| !skip_parked) {
-                shard.state().region(|region| {
+                shard.region(|region| {
                     let group = named(region, &group)?;
                     group.check_parked(Some(&place.context), "skip_parked").map_err(refusal_status)
                 })?;
             }
-            let selection = shard.state().region(|region| {
+            let selection = shard.region(|region| {
                 named(region, &group).map(|known| Selection::of(&group, known.settings()))
             })?;
             metadata.insert(SELECTION.to_owned(), serde_json::json!(selection).to_string());
@@ -145,10 +145,10 @@ impl Groups {
         if pass.may(&everything) {
             return Ok(Vec::new());
         }
-        let state = Arc::clone(self.gateway.shards().first().state());
+        let state = Arc::clone(self.gateway.first_shard().state());
         let of = stream.to_owned();
         let earlier = pass.account.long_work(move |_| Saved::read(&state, &of)).await;
-        let Some(earlier) = earlier.map_err(|error| of_read(error.into()))? else {
+        let Some(earlier) = earlier.map_err(of_read)? else {
             return Ok(vec![Expectation {
                 stream: stream.to_owned(),
                 expected: Expected::NoStream,
@@ -191,7 +191,7 @@ impl Groups {
             return Ok(());
         };
         let cursor =
-            Cursor::decode(cursor).map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+            Cursor::decode(cursor).map_err(|error| invalid("cursor", &error.to_string()))?;
         self.gateway
             .await_session_in_all(SessionToken { context: cursor.context.given() }.encode())
             .await?;
@@ -212,13 +212,13 @@ impl Groups {
                 &wanted,
             )
         });
-        if fits.await.map_err(|error| of_read(error.into()))? {
+        if fits.await.map_err(of_read)? {
             return Ok(());
         }
         let problem = format!(
             "was taken for other events, or does not say for which, and group {group} would skip some that it has not handled; use a savepoint of this group, or a time"
         );
-        Err(refusal_status(Refusal::NotNow(Invalid::new("savepoint", problem, 0, 0))))
+        Err(refusal_status(Refusal::NotNow(Invalid::of("savepoint", problem))))
     }
 }
 
@@ -242,11 +242,11 @@ async fn check_no_gap(
         // An empty place is the start.
         shards.iter().filter(|_| !place.is_empty()).find_map(gap).transpose()
     });
-    let Some(stream) = found.await.map_err(|error| of_read(error.into()))? else { return Ok(()) };
+    let Some(stream) = found.await.map_err(of_read)? else { return Ok(()) };
     let problem = format!(
         "is older than what retention keeps of {stream}; let group {group} begin at the start, at a time, or at a later place"
     );
-    Err(refusal_status(Refusal::NotNow(Invalid::new("savepoint", problem, 0, 0))))
+    Err(refusal_status(Refusal::NotNow(Invalid::of("savepoint", problem))))
 }
 
 /// Returns false if there are savepoints at `cut`, and each has passed over a wanted event.

@@ -19,14 +19,14 @@ use crate::{Append, Call, Groups, in_some_shards};
 /// Returns true if an earlier attempt of the change `id` has deleted the group.
 pub(super) async fn is_deleted_by(first: &Shard, name: &str, id: EventId) -> Result<bool, Status> {
     let stream = groups::stream_of(name);
-    let last = first.state().region(|region| {
+    let last = first.region(|region| {
         let head = region.stream(&stream).filter(|_| region.groups().named(name).is_err())?;
         head.next_revision.checked_sub(1)
     });
     let Some(last) = last else { return Ok(false) };
     let store = first.state().store().clone();
     let read = blocking(move || store.read_applied(&stream, last, Direction::Forward, 1, 1)).await;
-    Ok(read.map_err(|error| of_read(error.into()))?.iter().any(|one| one.event.id == Some(id)))
+    Ok(read.map_err(of_read)?.iter().any(|one| one.event.id == Some(id)))
 }
 
 impl Groups {
@@ -39,7 +39,7 @@ impl Groups {
     ) -> Result<GroupChanged, Status> {
         let shards = self.gateway.shards();
         let started = |shard: &Shard| {
-            shard.state().region(|region| {
+            shard.region(|region| {
                 let groups = region.groups();
                 (
                     groups.next_number(name),
@@ -89,11 +89,11 @@ impl Groups {
 
     async fn lacking(&self, shard: &Shard, name: &str) -> Result<Option<GroupStep>, Status> {
         let [first, other] =
-            [self.gateway.shards().first(), shard].map(|shard| Arc::clone(shard.state()));
+            [self.gateway.first_shard(), shard].map(|shard| Arc::clone(shard.state()));
         let id = shard.id();
         let name = name.to_owned();
         let found = blocking(move || GroupSteps::find(&first, &other, id, &name)).await;
-        let step = found.map_err(|error| of_read(error.into()))?.map(|steps| steps.start);
+        let step = found.map_err(of_read)?.map(|steps| steps.start);
         step.filter(|step| step.as_ref().is_none_or(|step| step.undoes.is_none()))
             .ok_or_else(|| Status::unavailable("another change of the group is on its way"))
     }

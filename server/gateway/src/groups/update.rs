@@ -5,17 +5,16 @@ use std::collections::BTreeMap;
 use anabranch_core::groups::{Change, Group, Record, Settings};
 use anabranch_core::{Context, Dot, EventRef};
 use anabranch_log::store::StoreError;
-use anabranch_proto::convert::invalid_as;
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_group_request::{Passed, Update};
 use anabranch_shard::{Shard, ShardState};
 use anabranch_views::read::groups::{Search, by_dots};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::losers::check_group_gets_none;
 use super::{check_member, history, named};
 use crate::admin::rules::in_each;
-use crate::refusal::of_read;
+use crate::refusal::{not_now, of_read};
 use crate::{Attempt, Call, Groups};
 
 impl Groups {
@@ -28,9 +27,8 @@ impl Groups {
         attempt: Attempt,
         seen: Context,
     ) -> Result<v1::GroupChanged, Status> {
-        let first = self.gateway.shards().first();
-        let old =
-            first.state().region(|region| named(region, name).map(|it| it.settings().clone()))?;
+        let first = self.gateway.first_shard();
+        let old = first.region(|region| named(region, name).map(|it| it.settings().clone()))?;
         check_member(&call.pass, &old)?;
         let new = self.updated(&old, update.clone())?;
         check_member(&call.pass, &new)?;
@@ -87,9 +85,8 @@ fn record_for(
     if *group.settings() == new {
         return Ok(None);
     }
-    let refuse =
-        |field, problem: String| Err(invalid_as(Code::FailedPrecondition, field, &problem, 0, 0));
-    let unread = |error: StoreError| of_read(error.into());
+    let refuse = |field, problem: String| Err(not_now(field, problem));
+    let unread = |error: StoreError| of_read(error);
     let Some(mut update) = group.update_to(new.clone(), None) else {
         return refuse(
             "filter",

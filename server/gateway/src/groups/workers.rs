@@ -39,20 +39,17 @@ impl Groups {
     pub async fn report(
         &self,
         call: Call,
-        request: v1::ReportRequest,
+        mut report: v1::ReportRequest,
     ) -> Result<v1::ReportResponse, Status> {
         let pass = Arc::clone(&call.pass);
         let leader = self.leader_to_ask(&call);
-        let mut report = request;
         self.check_report(&mut report)?;
         if report.kind() == WorkerKind::Projection {
             pass.check_some(&Verb::Read.on(streams_of(&report.category)))
                 .map_err(refusal_status)?;
         } else {
-            let shard = self.gateway.shards().first();
-            shard
-                .state()
-                .region(|region| check_member(&pass, named(region, &report.name)?.settings()))?;
+            let shard = self.gateway.first_shard();
+            shard.region(|region| check_member(&pass, named(region, &report.name)?.settings()))?;
         }
         match leader {
             Some(address) => drop(self.ask_keeper(&address, REPORT, report).await?),
@@ -77,8 +74,8 @@ impl Groups {
             }
             None => self.reported_workers().map_err(refusal_status)?,
         };
-        let first = self.gateway.shards().first();
-        first.state().region(|region| workers.retain(|worker| may_see(&pass, region, worker)));
+        let first = self.gateway.first_shard();
+        first.region(|region| workers.retain(|worker| may_see(&pass, region, worker)));
         if !request.only_reported {
             let shards = Vec::from_iter(self.gateway.shards().iter().cloned());
             let unix_ms = self.gateway.clock().unix_ms();
@@ -91,7 +88,7 @@ impl Groups {
 
     /// Returns the address of the node that keeps the reports, unless this node has to answer.
     fn leader_to_ask(&self, call: &Call) -> Option<String> {
-        other_leader(self.gateway.shards().first()).filter(|_| !call.is_forwarded)
+        other_leader(self.gateway.first_shard()).filter(|_| !call.is_forwarded)
     }
 
     async fn ask_keeper(
@@ -102,13 +99,13 @@ impl Groups {
     ) -> Result<bytes::Bytes, Status> {
         let ask = Ask::once(method, passed_on(message, LEADER_WITHIN));
         let deadline = Instant::now() + LEADER_WITHIN;
-        self.gateway.ask_leader(self.gateway.shards().first(), address, ask, deadline).await
+        self.gateway.ask_leader(self.gateway.first_shard(), address, ask, deadline).await
     }
 
     /// Refuses a malformed report, and shortens its reason.
     fn check_report(&self, report: &mut v1::ReportRequest) -> Result<(), Status> {
         if ![WorkerKind::Webhook, WorkerKind::Projection].contains(&report.kind()) {
-            return Err(invalid("kind", "must be that of a webhook or a projection", 0, 0));
+            return Err(invalid("kind", "must be that of a webhook or a projection"));
         }
         check_group("name", &report.name).map_err(Failed::from)?;
         let name_bytes = self.gateway.settings().limits.name_bytes;
@@ -155,7 +152,7 @@ fn joined(mut groups: Vec<Worker>, reported: Vec<Worker>) -> Vec<Worker> {
 
 /// Returns the groups that the caller may see, by name. Waits for the disk.
 fn groups(shards: &[Shard], pass: &Pass, unix_ms: u64) -> Result<Vec<Worker>, Status> {
-    let mut workers = shards[0].state().region(|region| {
+    let mut workers = shards[0].region(|region| {
         let seen = region.groups().iter().filter(|(_, group)| sees(pass, group));
         Vec::from_iter(seen.map(|(name, group)| Worker {
             kind: WorkerKind::Group.into(),
@@ -167,11 +164,11 @@ fn groups(shards: &[Shard], pass: &Pass, unix_ms: u64) -> Result<Vec<Worker>, St
     for worker in &mut workers {
         for shard in shards {
             let copy = |region: &Region| region.groups().named(&worker.name).ok().cloned();
-            if let Some(group) = shard.state().region(copy) {
-                add(worker, shard, &group, unix_ms).map_err(|error| of_read(error.into()))?;
+            if let Some(group) = shard.region(copy) {
+                add(worker, shard, &group, unix_ms).map_err(of_read)?;
             }
         }
-        add_missed_types(worker, &shards[0]).map_err(|error| of_read(error.into()))?;
+        add_missed_types(worker, &shards[0]).map_err(of_read)?;
     }
     Ok(workers)
 }
@@ -217,9 +214,8 @@ fn problem_of(
 
 /// Adds the types that upcasters make of a group's types, and that its filter lacks.
 fn add_missed_types(worker: &mut Worker, first: &Shard) -> Result<(), StoreError> {
-    let settings = first
-        .state()
-        .region(|region| Some(region.groups().named(&worker.name).ok()?.settings().clone()));
+    let settings =
+        first.region(|region| Some(region.groups().named(&worker.name).ok()?.settings().clone()));
     let Some(settings) = settings.filter(|it| it.keeps_order() && !it.types.is_empty()) else {
         return Ok(());
     };

@@ -27,7 +27,7 @@ pub fn refused(refusal: impl Into<Refusal>) -> Status {
 }
 
 pub(super) fn unreadable(error: StoreError) -> Status {
-    plain(crate::refusal::of_read(error.into()))
+    plain(crate::refusal::of_read(error))
 }
 
 pub(super) fn keeps_changing() -> Status {

@@ -5,15 +5,13 @@
 
 mod unpinned;
 
-pub(super) use unpinned::Outlines;
-
+use anabranch_core::event::LINK;
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Event, EventId};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_views::read::{View, revisions};
-
-use anabranch_core::event::LINK;
+pub(super) use unpinned::Outlines;
 
 /// Key of the metadata with the pin.
 pub const PIN: &str = "kurrentdb-target";

@@ -22,7 +22,7 @@ const IN_A_ROW_MAX: u64 = 256;
 impl Streams {
     /// Returns the event that deletes a whole stream. It must be appended together with `settings`.
     pub(super) fn whole_deletion(&self, stream: &str, settings: &mut Event) -> Event {
-        let needs_marker = self.state().region(|region| {
+        let needs_marker = self.gateway.region(|region| {
             region.has_aggregates(category(stream))
                 || region.groups().iter().any(|(_, group)| wants_marker(group.settings(), stream))
         });
@@ -41,7 +41,7 @@ impl Streams {
 
     /// Returns the largest number of markers that a read of the stream can meet. Each deletes the earlier ones of its origin.
     pub fn markers_max(&self, stream: &str) -> u64 {
-        self.state().region(|region| {
+        self.gateway.region(|region| {
             let has_deletions = !region.retention().deleted().is_empty();
             let may_have = has_deletions && !stream.starts_with('$');
             if may_have { region.frontier().iter().count() as u64 } else { 0 }

@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Pass;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Dot, EventId, Incarnation, Origin, Seq};
@@ -26,6 +25,7 @@ pub use self::lives::GlobalMarks;
 use self::lives::{JUMP_MAX, jump_of};
 use super::Streams;
 use super::error::unreadable;
+use crate::Pass;
 
 /// Number of events that a log has room for. Positions of KurrentDB itself are below it.
 const EVENTS_MAX: u64 = 1 << 44;
@@ -197,28 +197,28 @@ fn is_admitted(region: &Region) -> bool {
 impl Streams {
     /// Returns the mark of this region's log.
     pub fn mark(&self) -> Result<Mark, Status> {
-        let wants_short = self.gateway().settings().kurrentdb_short_positions;
-        let mark = self.state().region(|region| Mark::own(region, wants_short));
+        let wants_short = self.gateway.settings().kurrentdb_short_positions;
+        let mark = self.gateway.region(|region| Mark::own(region, wants_short));
         mark.ok_or_else(|| Status::unavailable("the region is not born yet"))
     }
 
     /// Returns the marks of the global order. Only an admitted life knows all restores.
     pub fn global_marks(&self) -> Result<GlobalMarks, Status> {
         let marks =
-            self.state().region(|region| is_admitted(region).then(|| GlobalMarks::of(region)));
+            self.gateway.region(|region| is_admitted(region).then(|| GlobalMarks::of(region)));
         marks.ok_or_else(not_admitted)
     }
 
     /// Returns the present incarnation of this region.
     pub fn life(&self) -> Option<Incarnation> {
-        self.state().region(|region| region.origin().map(|own| own.incarnation))
+        self.gateway.region(|region| region.origin().map(|own| own.incarnation))
     }
 
     /// Returns the mark for a reader that resumes at `position`. Read models ignore events below their checkpoint. So long
     /// positions follow a long one, and no lower ones follow one of this region.
     pub fn mark_after(&self, position: u64) -> Result<Mark, Status> {
         let usual = self.mark()?;
-        self.state().region(|region| {
+        self.gateway.region(|region| {
             let Some((fit, own)) = fit_of(region, position)?.zip(region.origin()) else {
                 return Ok(usual);
             };
@@ -240,7 +240,7 @@ impl Streams {
     /// Returns the place on one side of the event at `position`.
     pub async fn place(&self, position: u64, side: Side) -> Result<Place, Status> {
         let Place { log, events } =
-            self.state().region(|region| place_of(region, position, side))?;
+            self.gateway.region(|region| place_of(region, position, side))?;
         let until = Instant::now() + PLACE_WITHIN;
         match &log {
             Log::Own if !self.await_state(until, |region| region.position() >= events).await => {
@@ -287,7 +287,7 @@ impl Streams {
     /// Waits until the applied state passes a test. Returns false if it has not `until` then.
     pub(super) async fn await_state(&self, until: Instant, test: impl Fn(&Region) -> bool) -> bool {
         let mut applied = self.state().applied();
-        while !self.state().region(&test) {
+        while !self.gateway.region(&test) {
             if !matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {
                 return false;
             }

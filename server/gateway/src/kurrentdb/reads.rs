@@ -29,7 +29,7 @@ pub struct Overdue {
 impl Streams {
     /// Returns the events of a stream that its limits no longer keep.
     pub async fn overdue(&self, stream: &str) -> Result<Overdue, Status> {
-        let rule = self.state().region(|region| {
+        let rule = self.gateway.region(|region| {
             if region.has_aggregates(category(stream)) {
                 Rule::default()
             } else {
@@ -39,8 +39,8 @@ impl Streams {
         // By age alone, the winner of a conflict could be hidden before its loser. The leader deletes them together.
         let until_ms = rule
             .max_age_ms
-            .filter(|_| self.state().region(|region| !region.has_policy(category(stream))))
-            .map_or(0, |age| self.gateway().clock().unix_ms().saturating_sub(age.get()));
+            .filter(|_| self.gateway.region(|region| !region.has_policy(category(stream))))
+            .map_or(0, |age| self.gateway.clock().unix_ms().saturating_sub(age.get()));
         let Some(most) = rule.max_events else {
             return Ok(Overdue { too_many: Context::new(), until_ms });
         };
@@ -53,12 +53,12 @@ impl Streams {
 
     /// Returns true if a stream is closed for good.
     pub fn is_tombstoned(&self, stream: &str) -> bool {
-        self.state().region(|region| region.retention().deleted().is_tombstoned(stream))
+        self.gateway.region(|region| region.retention().deleted().is_tombstoned(stream))
     }
 
     /// Returns true if any event is deleted.
     pub fn has_deletions(&self) -> bool {
-        self.state().region(|region| !region.retention().deleted().is_empty())
+        self.gateway.region(|region| !region.retention().deleted().is_empty())
     }
 
     /// Returns true if a stored event has been deleted since it was read.
@@ -78,12 +78,12 @@ impl Streams {
 
     /// Returns true if there ever was a residency rule.
     pub fn has_residency(&self) -> bool {
-        self.state().region(|region| !region.residency().is_empty())
+        self.gateway.region(|region| !region.residency().is_empty())
     }
 
     /// Returns those of the holders that a reader should ask.
     pub fn holders_to_ask(&self, holders: &Holders) -> Holders {
-        self.state().region(|region| region.holders_to_ask(holders))
+        self.gateway.region(|region| region.holders_to_ask(holders))
     }
 
     /// Returns the number of events of a cursor's order that it covers without a gap.

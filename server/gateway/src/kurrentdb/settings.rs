@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::Call;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::retention::{
@@ -30,6 +29,7 @@ use super::Streams;
 use super::error::{keeps_changing, refused, unreadable};
 use super::position::origins;
 use super::write::{Fault, State, Violation, Written};
+use crate::Call;
 
 const MAX_COUNT: &str = "$maxCount";
 const MAX_AGE: &str = "$maxAge";
@@ -224,7 +224,7 @@ impl Streams {
             .into());
         }
         let settings = StreamSettings::read(events.last().map_or(&[], |last| &last.payload[..]))?;
-        if settings.has_acl() && self.gateway().settings().access.is_some() {
+        if settings.has_acl() && self.gateway.settings().access.is_some() {
             return Err(Status::invalid_argument(
                 "$acl would protect nothing here; give roles their permissions with `anabranch access`",
             )
@@ -239,7 +239,7 @@ impl Streams {
             // Every node keeps a rule in memory for good. So none is written if it is certain that there is none to replace.
             let known = self.state_of(&check.stream).await?;
             let has_rule =
-                self.state().region(|region| region.retention().rule(&scope).has_limit());
+                self.gateway.region(|region| region.retention().rule(&scope).has_limit());
             if rule.has_limit() || has_rule || !known.meets(check.expected) {
                 all.push(Record::Rule(scope.clone(), rule.into()).event());
             } else {
@@ -303,7 +303,7 @@ impl Streams {
     }
 
     pub(super) fn everything(&self) -> Context {
-        self.state().region(|region| every_event_of(origins(region)))
+        self.gateway.region(|region| every_event_of(origins(region)))
     }
 
     /// Deletes all events of a stream. The next append brings the stream back.
@@ -317,7 +317,7 @@ impl Streams {
         let of_settings = [SETTINGS_PREFIX, &stream].concat();
         // A stream without events exists if it has settings.
         if actual == State::Absent
-            && self.state().region(|region| region.stream(&of_settings).is_none())
+            && self.gateway.region(|region| region.stream(&of_settings).is_none())
         {
             match check.expected {
                 Expected::NoStream => {

@@ -33,30 +33,30 @@ fn version_of(region: &Region, group: &Group) -> Version {
 impl Streams {
     /// Returns the group of this name that this node holds.
     pub fn group(&self, name: &str) -> Option<Group> {
-        self.state().region(|region| region.groups().named(name).ok().cloned())
+        self.gateway.region(|region| region.groups().named(name).ok().cloned())
     }
 
     /// Does the same as [`group`](Self::group), after a wait for one that is on its way.
     pub async fn await_group(&self, name: &str) -> Result<Option<Group>, Status> {
-        self.gateway.groups().await_group(self.gateway.shards().first(), name).await?;
+        self.gateway.groups().await_group(self.gateway.first_shard(), name).await?;
         Ok(self.group(name))
     }
 
     /// Returns the names of all groups.
     pub fn group_names(&self) -> Vec<String> {
-        self.state().region(|region| region.groups().iter().map(|(name, _)| name.clone()).collect())
+        self.gateway.region(|region| region.groups().iter().map(|(name, _)| name.clone()).collect())
     }
 
     /// Returns the number for the next start or deletion of a group, and true if that group exists.
     pub fn next_number(&self, name: &str) -> (u32, bool) {
-        self.state().region(|region| {
+        self.gateway.region(|region| {
             (region.groups().next_number(name), region.groups().named(name).is_ok())
         })
     }
 
     /// Returns the version of a subscription, and its newest update.
     pub async fn newest_update(&self, group: &Group) -> Result<(Version, Option<Bytes>), Status> {
-        let version = self.state().region(|region| version_of(region, group));
+        let version = self.gateway.region(|region| version_of(region, group));
         if version.1 == 0 {
             return Ok((version, None));
         }
@@ -83,7 +83,7 @@ impl Streams {
 
     /// Returns the events of a stream before a revision, and true if the stream has not reached it.
     pub async fn before(&self, stream: &str, revision: u64) -> Result<(Context, bool), Status> {
-        let end = self.state().region(|region| revisions(region, stream));
+        let end = self.gateway.region(|region| revisions(region, stream));
         let (state, stream) = (Arc::clone(self.state()), stream.to_owned());
         let cut = blocking(move || before_revision(&*state, &stream, revision.min(end))).await;
         Ok((cut.map_err(unreadable)?, revision > end))
@@ -108,7 +108,7 @@ impl Streams {
 
     /// Returns true if the last failed attempt of an event ended with its connection.
     pub fn was_lost(&self, group: &str, dot: &Dot) -> bool {
-        self.state().region(|region| {
+        self.gateway.region(|region| {
             region.groups().named(group).is_ok_and(|group| {
                 group
                     .failing()
@@ -121,7 +121,7 @@ impl Streams {
     /// since the record was made.
     pub async fn record(&self, call: Call, event: Event) -> Result<bool, Status> {
         let deadline = self.deadline(&call);
-        match self.gateway().appends().submit(call, Submission::from(event).into()).await {
+        match self.gateway.appends().submit(call, Submission::from(event).into()).await {
             Ok(appended) => {
                 self.await_written(&appended.token.context, deadline).await.map(|()| true)
             }

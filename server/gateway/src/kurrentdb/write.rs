@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use crate::{Append, AppendError, Appended, Call, Pass, is_repeat};
 use anabranch_base::env::blocking;
 use anabranch_core::event::{ContentHash, LINK, Spare};
 use anabranch_core::region::{Known, RequestKey};
@@ -23,6 +22,7 @@ use super::error::{keeps_changing, plain, unreadable};
 use super::marker::only_markers_follow;
 use super::settings::{Kept, is_soft_deleted, last_kept};
 use super::{Streams, link};
+use crate::{Append, AppendError, Appended, Call, Pass, is_repeat};
 
 /// Number of events at the end of a stream in which a retry without an expected revision is looked for.
 const SEARCHED: u64 = 10_000;
@@ -109,7 +109,7 @@ pub struct Written {
 impl Streams {
     /// Returns the state of a stream at this node.
     pub async fn state_of(&self, stream: &str) -> Result<State, Status> {
-        let (head, is_tombstoned, may_be_deleted) = self.state().region(|region| {
+        let (head, is_tombstoned, may_be_deleted) = self.gateway.region(|region| {
             let has_settings = region.stream(&[SETTINGS_PREFIX, stream].concat()).is_some();
             (
                 region.stream(stream),
@@ -207,7 +207,7 @@ impl Streams {
             let submission = Submission { expectations, regional_checks, ..request.into() };
             let within = Some(deadline.saturating_duration_since(Instant::now()));
             let failed = match self
-                .gateway()
+                .gateway
                 .appends()
                 .submit(Call { within, ..call.clone() }, Append::from(submission))
                 .await
@@ -292,7 +292,7 @@ impl Streams {
         else {
             return Ok(false);
         };
-        if self.state().region(|region| region.retention().deleted().of_stream(stream).is_empty()) {
+        if self.gateway.region(|region| region.retention().deleted().of_stream(stream).is_empty()) {
             return Ok(false);
         }
         let state = Arc::clone(self.state());
@@ -371,7 +371,7 @@ impl Streams {
             .into());
         }
         let before =
-            if !repeated && self.state().region(|region| region.origin() == Some(&last.origin)) {
+            if !repeated && self.gateway.region(|region| region.origin() == Some(&last.origin)) {
                 Some(position + u64::from(count) - 1)
             } else {
                 let store = self.state().store().clone();
@@ -393,7 +393,7 @@ impl Streams {
         last_revisions: &[(String, u64)],
     ) -> Result<bool, Status> {
         let [(stream, last)] = last_revisions else { return Ok(false) };
-        let end = self.state().region(|region| revisions(region, stream));
+        let end = self.gateway.region(|region| revisions(region, stream));
         if after.checked_add(events.into()) != Some(*last) || *last >= end {
             return Ok(false);
         }
@@ -433,7 +433,7 @@ impl Streams {
         let [Expectation { stream, expected }] = checks else { return Ok(None) };
         let ids: Option<Vec<_>> = events.iter().map(|event| event.id).collect();
         let Some(ids) = ids.filter(|_| only_to(stream, events)) else { return Ok(None) };
-        let end = self.state().region(|region| revisions(region, stream));
+        let end = self.gateway.region(|region| revisions(region, stream));
         let count = ids.len() as u64;
         let revisions = match *expected {
             Expected::NoStream => 0..count,

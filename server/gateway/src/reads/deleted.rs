@@ -34,7 +34,7 @@ impl Reads {
         let gateway = self.gateway.clone();
         let account = Arc::clone(&pass.account);
         let found = account.long_work(move |_| page(gateway.shards(), &pass, asked)).await;
-        found.map_err(|error| of_read(error.into()))
+        found.map_err(of_read)
     }
 }
 

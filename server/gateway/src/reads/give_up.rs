@@ -19,7 +19,7 @@ impl Reads {
         let mut session = session_token(request.session_token)?.context;
         let cursor = Some(request.cursor).filter(|bytes| !bytes.is_empty()).map(Cursor::decode);
         let mut cursor =
-            cursor.transpose().map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+            cursor.transpose().map_err(|error| invalid("cursor", &error.to_string()))?;
         let of_session = self.give_up_seen(&mut session, request.missing).await?;
         let mut lost = Vec::new();
         if let Some(cursor) = &mut cursor {
@@ -65,7 +65,7 @@ impl Reads {
     ) -> Result<Vec<WriteLost>, Status> {
         let mut lost = Vec::new();
         for shard in self.gateway.shards().iter() {
-            for gone in replaced_in(shard, session).await.map_err(|error| of_read(error.into()))? {
+            for gone in replaced_in(shard, session).await.map_err(of_read)? {
                 if missing || self.is_only_branch(shard, &gone.first.origin).await {
                     gone.remove_from(session);
                     lost.push(gone);
@@ -86,7 +86,7 @@ impl Reads {
         let mut lost = Vec::new();
         for shard in self.gateway.shards().iter() {
             let replaced = replaced_in(shard, &cursor.context).await;
-            for gone in replaced.map_err(|error| of_read(error.into()))? {
+            for gone in replaced.map_err(of_read)? {
                 let origin = gone.first.origin.clone();
                 if let Some(given) = gone.within(&cursor.context.given()) {
                     if !missing && !self.is_only_branch(shard, &origin).await {
@@ -108,7 +108,7 @@ impl Reads {
         let mut gone = Vec::new();
         for (origin, last) in seen.iter() {
             let Ok(shard) = self.gateway.shards().get(origin.shard) else { continue };
-            shard.state().region(|region| {
+            shard.region(|region| {
                 let first =
                     Dot { origin: origin.clone(), seq: region.frontier().seq(origin).next() };
                 if first.seq <= last && (missing || region.has_ended(origin)) {

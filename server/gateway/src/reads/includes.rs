@@ -40,7 +40,7 @@ impl Reads {
         self.gateway.check_installation("cursor", &given).await.map_err(refusal_status)?;
         for shard in self.gateway.shards().iter() {
             let replaced = replaced_in(shard, &cursor.context).await;
-            for gone in replaced.map_err(|error| of_read(error.into()))? {
+            for gone in replaced.map_err(of_read)? {
                 cursor = cursor.without(&gone);
             }
         }
@@ -85,17 +85,13 @@ fn cursor_of(read: &v1::ReadRequest) -> Result<Cursor, Status> {
     let cursor = match &read.from {
         None | Some(From::Start(_)) => Cursor::start(ReadOrder::Regional),
         Some(From::Cursor(bytes)) if bytes.is_empty() => Cursor::start(ReadOrder::Regional),
-        Some(From::Cursor(bytes)) => Cursor::decode(bytes.clone())
-            .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?,
-        Some(_) => return Err(invalid("from", "must be a cursor, or the start", 0, 0)),
+        Some(From::Cursor(bytes)) => {
+            Cursor::decode(bytes.clone()).map_err(|error| invalid("cursor", &error.to_string()))?
+        }
+        Some(_) => return Err(invalid("from", "must be a cursor, or the start")),
     };
     if [cursor.order, read_order("order", read.order)?].contains(&ReadOrder::Global) {
-        return Err(invalid(
-            "order",
-            "is global, but only the regional order can be awaited",
-            0,
-            0,
-        ));
+        return Err(invalid("order", "is global, but only the regional order can be awaited"));
     }
     Ok(cursor)
 }

@@ -80,7 +80,7 @@ pub(crate) async fn settled(
     loop {
         applied.mark_seen();
         let lacking = BTreeSet::from_iter(shards.iter().flat_map(|shard| {
-            shard.state().region(|region| region.not_known_to_hold(&needed.of_shard(shard.id())))
+            shard.region(|region| region.not_known_to_hold(&needed.of_shard(shard.id())))
         }));
         if !lacking.is_empty() && !planted::is(Bug::LoserProjected) {
             match timeout_at(deadline, applied.changed()).await {

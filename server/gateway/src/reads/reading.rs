@@ -6,20 +6,18 @@
 //! | lease | [`leased`] | consumer groups by gRPC and on lanes, KurrentDB's persistent subscriptions |
 //! | offset | [`payload`] | Kafka's fetches |
 
-pub use anabranch_base::keys::Plain;
-
-use anabranch_core::Region;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
+pub use anabranch_base::keys::Plain;
 use anabranch_base::keys::{may_be_encrypted, names_in, plain};
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::residency::{WITHHELD, placeholder_json};
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
 use anabranch_core::{
-    Bundle, Context, Dot, Event, EventRef, EventView, ReadOrder, Refusal, SessionToken,
+    Bundle, Context, Dot, Event, EventRef, EventView, ReadOrder, Refusal, Region, SessionToken,
 };
 use anabranch_log::store::StoreError;
 use anabranch_proto::v1::RecordedEvent;
@@ -80,7 +78,7 @@ impl Reads {
             ReadOrder::Regional => &spec.target,
             ReadOrder::Global => &Target::All,
         });
-        let state = Arc::clone(self.gateway.shards().first().state());
+        let state = Arc::clone(self.gateway.first_shard().state());
         // Runs are stored bytes, which may be encrypted.
         spec.runs &= state.keys().is_none();
         if let read::From::Cursor(cursor) = &mut spec.from {
@@ -107,7 +105,7 @@ impl Reads {
     /// Counts events that are sent to a caller. A protocol may read more than it sends.
     pub fn count_read(&self, events: usize) {
         // The count is shown for the node.
-        self.gateway.shards().first().state().tally().read(events);
+        self.gateway.first_shard().state().tally().read(events);
     }
 }
 

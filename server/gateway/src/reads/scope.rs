@@ -79,7 +79,7 @@ pub(crate) fn refusal(field: &str, cursor: &Cursor, skipped: &str) -> Status {
     let problem = format!(
         "was taken with another target or filter, and {skipped}; read from the start, or skip on purpose with the cursor {unscoped}"
     );
-    invalid(field, &problem, 0, 0)
+    invalid(field, &problem)
 }
 
 /// Returns the entries of a filter's list that a scope lacks, if any. An empty list stands for all names.

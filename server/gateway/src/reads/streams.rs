@@ -24,7 +24,7 @@ impl Reads {
         let mut listings = Vec::new();
         for shard in self.gateway.shards().iter() {
             self.gateway.await_session(shard, session_token.clone(), request.deadline_ms).await?;
-            listings.push(shard.state().region(anabranch_core::region::Region::listing));
+            listings.push(shard.region(anabranch_core::region::Region::listing));
         }
         let account = Arc::clone(&pass.account);
         let found = account.long_work(move |_| {

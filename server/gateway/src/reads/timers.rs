@@ -25,10 +25,9 @@ impl Reads {
     #[anabranch_base::boxed]
     pub async fn timers(
         &self,
-        call: Call,
+        Call { pass, .. }: Call,
         request: v1::ListTimersRequest,
     ) -> Result<v1::ListTimersResponse, Status> {
-        let pass = Arc::clone(&call.pass);
         let v1::ListTimersRequest { stream, after, limit, session_token } = request;
         let limit = page_size(limit)?;
         let name_bytes = self.gateway.settings().limits.name_bytes;
@@ -46,7 +45,7 @@ impl Reads {
         let first = Mark::read(&after, &region)?;
         let shards = Vec::from_iter(self.gateway.shards().iter().cloned());
         for shard in &shards {
-            let reaching = shard.timers().reached(shard.state().region(Region::position));
+            let reaching = shard.timers().reached(shard.region(Region::position));
             timeout(VIEW_WITHIN, reaching).await.map_err(|_| not_built(NotBuilt))?;
         }
         let page = account.long_work(move |_| by_due(&shards, &pass, first, limit));
@@ -78,7 +77,7 @@ impl Mark {
             let place = if region == own { place } else { Place { position: 0, ..place } };
             Some(Self { place, shard: shard.parse().ok()? })
         };
-        read().ok_or_else(|| invalid("after", "is not the `next` of a page of timers", 0, 0))
+        read().ok_or_else(|| invalid("after", "is not the `next` of a page of timers"))
     }
 }
 
@@ -128,7 +127,7 @@ fn by_id(
 fn read(shard: &Shard, positions: &[u64]) -> Result<Vec<Timer>, Status> {
     match timers::read(shard.state().store(), positions) {
         (timers, None) => Ok(timers),
-        (_, Some(error)) => Err(of_read(error.into())),
+        (_, Some(error)) => Err(of_read(error)),
     }
 }
 

@@ -13,7 +13,7 @@ use super::Links;
 pub async fn throttle_after(after: Duration, shard: Shard, gossip: Gossip) {
     let look = || {
         let links = Links(gossip.links(shard.id()));
-        shard.state().region(|state| progress(state, &links)).unwrap_or_default()
+        shard.region(|state| progress(state, &links)).unwrap_or_default()
     };
     shard.throttle().run(after, &look).await;
 }

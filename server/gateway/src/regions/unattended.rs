@@ -25,13 +25,13 @@ pub async fn park_after(after: Duration, shard: Shard, gossip: Gossip) {
     let mut said = None;
     loop {
         sleep(LOOK_EVERY).await;
-        if !shard.raft().leadership().borrow().ready {
+        if !shard.leads() {
             watch = Watch::default();
             continue;
         }
         let links = Links(gossip.links(shard.id()));
         let waited_for = shard.state().waited_for();
-        let due = shard.state().region(|state| watch.due(after, state, &links, waited_for));
+        let due = shard.region(|state| watch.due(after, state, &links, waited_for));
         let Some((region, goal)) = due else { continue };
         let error =
             change(&shard, &gossip, &region, &goal, Instant::now() + CHANGE_WITHIN).await.err();

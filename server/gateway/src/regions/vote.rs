@@ -194,7 +194,7 @@ struct Asked<'a> {
 
 impl Drop for Asked<'_> {
     fn drop(&mut self) {
-        let after = self.shard.state().region(|state| state.membership().change());
+        let after = self.shard.region(|state| state.membership().change());
         if self.after == Some(after) {
             self.shard.call_vote(Ballot { wish: None, after, alone: None });
         }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Append, AppendError, Call};
 use anabranch_core::Refusal;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::class::{self, Change, ClassRefused};
@@ -18,12 +17,12 @@ use anabranch_views::read::revisions;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::Fault;
-use super::Session;
 use super::coordinator::frontier_of;
 use super::metadata::permitted;
 use super::patience::Patience;
 use super::residency::home_for;
+use super::{Fault, Session};
+use crate::{Append, AppendError, Call};
 
 /// Longest wait until all regions have confirmed a home, and the pause between two looks.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(20);
@@ -81,7 +80,7 @@ impl Session {
 
     /// Returns true if a category can become a log topic.
     pub(super) async fn is_free(&self, name: &str) -> bool {
-        let (is_deleted, is_declared) = self.kafka.state().region(|region| {
+        let (is_deleted, is_declared) = self.kafka.region(|region| {
             (is_deleted(region, name), region.stream(&declaring_stream(name)).is_some())
         });
         is_deleted || !(is_declared || self.has_stream(name, |_| true).await)
@@ -103,11 +102,8 @@ impl Session {
         }
         // A refusal after the declaration would leave the home behind.
         let added = state.region(|region| creation(region, name, partitions, configs))?;
-        let fits = self.pass.check_streams(
-            gateway.shards(),
-            gateway.shard_of_access(),
-            &added.request.events,
-        );
+        let fits =
+            self.pass.check_streams(gateway.shards(), gateway.first_shard(), &added.request.events);
         if let Err(refusal @ Refusal::NotNow(_)) = fits.await {
             return Err(Fault::new(Code::PolicyViolation, refusal));
         }
@@ -153,7 +149,7 @@ impl Session {
 
     /// Gives a category a home, unless it has one. Returns true if it had one.
     async fn declare_home(&self, name: &str) -> Result<bool, Fault> {
-        if self.kafka.state().region(|region| is_homed(region, name)) {
+        if self.kafka.region(|region| is_homed(region, name)) {
             return Ok(true);
         }
         self.check_all_answer().await?;
@@ -169,8 +165,7 @@ impl Session {
     /// Refuses unless all regions answer. Each of them can append to a category, so each must confirm a new home.
     async fn check_all_answer(&self) -> Result<(), Fault> {
         let gateway = self.gateway();
-        let mut others =
-            self.kafka.state().region(|region| Vec::from_iter(region.writers().cloned()));
+        let mut others = self.kafka.region(|region| Vec::from_iter(region.writers().cloned()));
         others.retain(|name| name != gateway.identity().region());
         let answers = join_all(others.iter().map(|name| frontier_of(gateway, name))).await;
         let Some((silent, _)) = others.iter().zip(answers).find(|(_, answer)| answer.is_none())
@@ -201,7 +196,7 @@ impl Session {
         name: &str,
         is_such: impl Fn(&str) -> bool + Send + 'static,
     ) -> bool {
-        let listing = self.kafka.state().region(|region| region.listing());
+        let listing = self.kafka.region(|region| region.listing());
         let name = name.to_owned();
         self.pass
             .account
@@ -224,7 +219,7 @@ impl Session {
     ) -> Result<(), Fault> {
         let topic = topic_of(name);
         if only_checks && self.announced(name).await.is_some() {
-            return plan(&self.kafka.state().region(|region| Shape::of(region, name))).map(drop);
+            return plan(&self.kafka.region(|region| Shape::of(region, name))).map(drop);
         }
         self.create_announced(&topic).await?;
         self.partitions(&topic, Ok(())).await?;
@@ -256,7 +251,7 @@ impl Session {
         let deadline = Instant::now() + CONFIRMED_WITHIN;
         loop {
             self.renew_pass(&mut call)?;
-            let Some(submission) = self.kafka.state().region(plan)? else { return Ok(()) };
+            let Some(submission) = self.kafka.region(plan)? else { return Ok(()) };
             let append = Append { seen: self.kafka.state().frontier(), ..submission.into() };
             let error = match self.gateway().appends().submit(call.clone(), append).await {
                 Ok(appended) => {

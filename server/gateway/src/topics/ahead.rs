@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::Gateway;
 use anabranch_core::class::Home;
 use anabranch_core::kafka::Code;
 use anabranch_core::{Context, RegionName};
@@ -17,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Topics;
 use super::coordinator::frontier_of;
 use super::metadata::Partition;
+use crate::Gateway;
 
 /// Pause before a region that has not answered is asked again.
 const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -84,7 +84,7 @@ impl Inquiry {
 
 /// Returns what this node and a home hold. Without a home, asks all members.
 async fn written_in(gateway: &Gateway, home: Option<RegionName>) -> Option<Context> {
-    let state = gateway.shard_of_access().state();
+    let state = gateway.first_shard().state();
     let members = || state.region(|region| region.members().to_vec());
     let mut all = state.frontier();
     for region in home.map_or_else(members, |home| vec![home]) {
@@ -97,15 +97,14 @@ async fn written_in(gateway: &Gateway, home: Option<RegionName>) -> Option<Conte
 impl Topics {
     pub(super) fn home_of(&self, partition: &Partition) -> Option<Home> {
         let Partition::Log(stream) = partition else { return None };
-        self.state().region(|region| region.homes().of(stream).cloned())
+        self.region(|region| region.homes().of(stream).cloned())
     }
 
     /// Waits for all records that a consumer of the partition can have read anywhere. Returns false if they do not come.
     pub(super) async fn await_written(&self, partition: &Partition) -> bool {
         let home = self.home_of(partition);
         let writer = home.as_ref().map(|home| home.region.clone());
-        if writer.as_ref().is_some_and(|home| self.state().region(|region| region.is_settled(home)))
-        {
+        if writer.as_ref().is_some_and(|home| self.region(|region| region.is_settled(home))) {
             return true;
         }
         let Some(written) = written_in(self.gateway(), writer).await else { return false };
@@ -120,8 +119,7 @@ impl Topics {
     }
 
     fn has_lost_home(&self, inquiry: &Inquiry) -> bool {
-        let is_settled =
-            |home: &Home| self.state().region(|region| region.is_settled(&home.region));
+        let is_settled = |home: &Home| self.region(|region| region.is_settled(&home.region));
         inquiry.home.as_ref().is_some_and(is_settled)
     }
 
@@ -155,7 +153,7 @@ impl Topics {
         } else {
             // The heir can write before this region knows that the old home is settled.
             before.origin().region != home.region
-                && self.state().region(|region| region.membership().heir(&home.region).is_some())
+                && self.region(|region| region.membership().heir(&home.region).is_some())
         })
     }
 }

@@ -4,8 +4,6 @@
 
 mod write;
 
-pub(super) use write::{Batches, Shown};
-
 use std::io::{self, Read as _};
 
 use anabranch_core::Limits;
@@ -13,6 +11,7 @@ use anabranch_core::codec::Put;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::transaction::{Producer, Sequences};
 use bytes::{Buf, Bytes};
+pub(super) use write::{Batches, Shown};
 
 use super::Fault;
 use super::parse::{Malformed, Read, take, varint};

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::AppendError;
-use crate::appends::validate;
 use anabranch_base::admission::Held;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
@@ -11,13 +9,14 @@ use anabranch_core::kafka::Code;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::{Event, Limits, Refusal};
 
-use super::Fault;
-use super::Session;
 use super::batch::{Batch, at_most};
 use super::configs::check_records;
 use super::metadata::Partition;
 use super::produce::submission;
 use super::record::{events_with_subjects, timed};
+use super::{Fault, Session};
+use crate::AppendError;
+use crate::appends::validate;
 
 /// Memory that an event takes besides its texts and its payload.
 const EVENT_BYTES: usize = 512;
@@ -52,7 +51,7 @@ impl Session {
         // The client may know of a log topic that this node has not heard of yet.
         let is_category = move || {
             matches!(kafka.offsets.partitions(&**kafka.state(), &category), Ok(Some(_)))
-                && kafka.state().region(|region| log_partitions(region, &category)).is_none()
+                && kafka.region(|region| log_partitions(region, &category)).is_none()
         };
         Err(if blocking(is_category).await {
             Fault::new(
@@ -135,18 +134,14 @@ impl Session {
         let as_append = async {
             let stream = &events[0].stream;
             self.kafka.check_residency(stream)?;
-            if self
-                .kafka
-                .state()
-                .region(|region| region.retention().deleted().is_tombstoned(stream))
-            {
+            if self.kafka.region(|region| region.retention().deleted().is_tombstoned(stream)) {
                 return Err(Refusal::Tombstoned { stream: stream.clone() });
             }
             gateway
                 .appends()
-                .check_payloads(gateway.shard_of_access(), &self.pass.account, &events)
+                .check_payloads(gateway.first_shard(), &self.pass.account, &events)
                 .await?;
-            self.pass.check_streams(gateway.shards(), gateway.shard_of_access(), &events).await?;
+            self.pass.check_streams(gateway.shards(), gateway.first_shard(), &events).await?;
             validate::check(&submission(None, events).into(), limits)?;
             Ok(())
         };

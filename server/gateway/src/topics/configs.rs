@@ -6,12 +6,10 @@ use anabranch_core::kafka::{Code, Shape, category_of};
 use anabranch_core::topic::{Configs, KNOWN, MIN_REGIONS, Settings, Values};
 use anabranch_views::offsets::NotBuilt;
 
-use super::Fault;
-use super::Session;
-use super::Topics;
 use super::batch::Record;
 use super::inert::is_inert;
 use super::residency::HOLDERS_SETTING;
+use super::{Fault, Session, Topics};
 
 /// Sources of a value.
 const OF_TOPIC: i8 = 1;
@@ -140,7 +138,7 @@ impl Topics {
     pub fn check_quorum(&self, edits: &[Edit]) -> Result<(), Fault> {
         let voters = self.gateway().neighbours().iter().filter(|node| node.is_voter).count();
         let quorum = voters / 2 + 1;
-        let members = self.state().region(|region| region.members().len());
+        let members = self.region(|region| region.members().len());
         for (name, _, value) in edits.iter().filter(|(_, operation, _)| *operation == SET) {
             let Some(Ok(copies)) = value.as_ref().map(|value| value.trim().parse::<usize>()) else {
                 continue;
@@ -162,8 +160,8 @@ impl Topics {
 
     fn entries_of_topic(&self, topic: &str) -> Vec<Entry> {
         let name = category_of(topic).unwrap_or_default();
-        let holders = self.state().region(|region| region.residency().holders(&name).cloned());
-        let mut all = entries(&self.state().region(|region| {
+        let holders = self.region(|region| region.residency().holders(&name).cloned());
+        let mut all = entries(&self.region(|region| {
             let own = log_partitions(region, &name).map(|_| region.retention().topic(&name));
             let mut configs = own.map(|own| own.configs.clone()).unwrap_or_default();
             // A rule of the category applies too.

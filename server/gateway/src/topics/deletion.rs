@@ -8,11 +8,10 @@ use anabranch_core::kafka::{Code, Shape};
 use anabranch_core::retention::Record;
 use anabranch_views::retention::truncation;
 
-use super::Fault;
-use super::Session;
 use super::metadata::Partition;
 use super::partition::unreadable;
 use super::produce::submission;
+use super::{Fault, Session};
 
 /// Offset that stands for the end of a partition.
 const END: i64 = -1;

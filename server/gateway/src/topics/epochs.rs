@@ -6,7 +6,6 @@
 //!
 //! Each deletion of a log topic adds 1 to all its epochs. So a consumer of the deleted topic begins the new one at its start.
 
-use super::by_topic::ByTopic;
 use std::sync::Arc;
 
 use anabranch_core::atlas::members::{Change, Decided, Status};
@@ -18,12 +17,13 @@ use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_views::read::revisions;
 
-use super::Session;
-use super::Topics;
-use super::by_topic::{self};
+use super::by_topic::{
+    ByTopic, {self},
+};
 use super::metadata::Partition;
 use super::partition::unreadable;
 use super::restores::Restores;
+use super::{Session, Topics};
 
 /// Value for an epoch that is not known.
 pub const NO_EPOCH: i32 = -1;
@@ -113,7 +113,7 @@ impl Session {
 impl Topics {
     /// Returns the present epoch of a partition.
     pub(super) fn epoch(&self, partition: &Partition) -> i32 {
-        self.state().region(|region| match partition {
+        self.region(|region| match partition {
             Partition::Log(stream) => current(region, stream),
             Partition::Category(..) => Restores::of(region).epoch(),
         })
@@ -122,7 +122,7 @@ impl Topics {
     /// Returns the number that deletions have added to the epochs of a partition.
     pub(super) fn deletions(&self, partition: &Partition) -> i32 {
         let Partition::Log(stream) = partition else { return 0 };
-        self.state().region(|region| deletions(region, stream))
+        self.region(|region| deletions(region, stream))
     }
 
     /// Returns the epoch in which an event was written.
@@ -131,7 +131,7 @@ impl Topics {
     }
 
     fn epoch_known_to(&self, stream: &str, held: &Context) -> i32 {
-        self.state().region(|region| {
+        self.region(|region| {
             let members = region.membership();
             after(&members.decided()[..members.known_to(held) as usize])
                 .saturating_add(deletions(region, stream))
@@ -150,7 +150,7 @@ impl Topics {
 
     fn end_of(&self, partition: &Partition, epoch: i32) -> Result<i64, Code> {
         let own = self.gateway().identity().region();
-        let at_home = self.state().region(|region| {
+        let at_home = self.region(|region| {
             let Partition::Log(stream) = partition else { return None };
             region.homes().of(stream).filter(|home| home.region == *own)?;
             Some(revisions(region, stream))
@@ -163,7 +163,7 @@ impl Topics {
     pub(super) fn cut(&self, partition: &Partition, epoch: i32) -> Result<Option<u64>, Code> {
         let deletions = self.deletions(partition);
         // That history may have left this one at any record, for example with an older backup.
-        if self.state().region(|region| is_discarded(region, deletions, epoch)) {
+        if self.region(|region| is_discarded(region, deletions, epoch)) {
             return self.first(partition).map(Some);
         }
         match partition {
@@ -173,7 +173,7 @@ impl Topics {
     }
 
     fn cut_of_log(&self, stream: &str, epoch: i32) -> Result<Option<u64>, StoreError> {
-        let known = self.state().region(|region| {
+        let known = self.region(|region| {
             let home =
                 &region.homes().of(stream).filter(|_| epoch < current(region, stream))?.region;
             let newest = region.frontier().iter().filter(|(origin, _)| origin.region == *home);

@@ -14,8 +14,6 @@ use anabranch_views::read::View;
 use futures_util::future::join;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::Session;
-use super::Topics;
 use super::ahead::Inquiry;
 use super::batch::Batches;
 use super::by_topic::{self, ByTopic};
@@ -23,6 +21,7 @@ use super::epochs::NO_EPOCH;
 use super::metadata::Partition;
 use super::promises::Promised;
 use super::reading::{Found, Reading, Room};
+use super::{Session, Topics};
 
 const MAY_FETCH: [Verb; 2] = [Verb::Read, Verb::Consume];
 /// Bytes of records in an answer. One record always fits.
@@ -203,7 +202,7 @@ impl Session {
         self.check_not_sealed(Code::TopicAuthorizationFailed).map_err(|fault| fault.code)?;
         let partition = self.kafka.partition(&self.pass, &MAY_FETCH, topic, partition)?;
         // A node that is cut off from its region sends its consumers to the others.
-        if self.gateway().shard_of_access().raft().is_in_touch() {
+        if self.gateway().first_shard().raft().is_in_touch() {
             Ok(partition)
         } else {
             Err(Code::NotLeaderOrFollower)

@@ -7,9 +7,8 @@ use anabranch_core::kafka::{Code, category_of};
 use anabranch_core::region::Region;
 use anabranch_core::topic::{Configs, Topic};
 
-use super::Fault;
-use super::Session;
 use super::patience::Patience;
+use super::{Fault, Session};
 
 /// Number of topics with a state at which no more are announced. Each takes memory on every node.
 const STATES_MAX: usize = 10_000;
@@ -20,8 +19,7 @@ impl Session {
         let partitions = self.kafka.auto_partitions;
         let name = category_of(topic).map_err(|_| Code::InvalidTopic)?;
         let may = |verb: Verb| self.pass.may(&verb.on(Streams::Category(name.clone())));
-        let has_room =
-            self.kafka.state().region(|region| region.retention().topics().len() < STATES_MAX);
+        let has_room = self.kafka.region(|region| region.retention().topics().len() < STATES_MAX);
         if partitions == 0 || !has_room || !may(Verb::Declare) || !may(Verb::Append) {
             return Err(Code::UnknownTopicOrPartition);
         }
@@ -41,7 +39,7 @@ impl Session {
 
     /// Returns the number of partitions of a topic that is announced, and has no kind yet.
     pub(super) async fn announced(&self, name: &str) -> Option<u32> {
-        let partitions = self.kafka.state().region(|region| {
+        let partitions = self.kafka.region(|region| {
             let partitions = region.retention().topic(name).announced;
             (partitions > 0 && log_partitions(region, name).is_none()).then_some(partitions)
         })?;

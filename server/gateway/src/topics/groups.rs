@@ -109,7 +109,7 @@ impl Session {
     /// for the states.
     pub async fn list_groups(&self, is_current: bool) -> Vec<(String, String, &'static str)> {
         // Clients ask every broker, and some of them do not remove duplicates.
-        if !self.gateway().shard_of_access().raft().leadership().borrow().mine {
+        if !self.gateway().first_shard().raft().leadership().borrow().mine {
             return Vec::new();
         }
         let (gateway, pass) = (self.gateway().clone(), Arc::clone(&self.pass));

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::Pass;
 use anabranch_core::atlas::access::{Rule, Verb};
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::group::Group;
@@ -13,6 +12,7 @@ use super::Topics;
 use super::coordinator::{Known, current, group_names};
 use super::groups::may_consume;
 use super::metadata::Partition;
+use crate::Pass;
 
 /// Number of partitions of a group whose first waiting record is read. Those with the oldest commits are chosen.
 const AGED_MAX: usize = 32;

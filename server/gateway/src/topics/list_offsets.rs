@@ -9,13 +9,12 @@ use std::time::Duration;
 use anabranch_core::kafka::Code;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::Session;
-use super::Topics;
 use super::by_topic::{self, ByTopic};
 use super::coordinator::frontier_of;
 use super::metadata::Partition;
 use super::partition::not_built;
 use super::record::timestamp_of;
+use super::{Session, Topics};
 
 /// Times that stand for the two ends of a partition.
 const LATEST: i64 = -1;

@@ -49,7 +49,7 @@ impl Topics {
         if self.has_reached(partition, next).await? {
             return Ok(Some(epoch));
         }
-        Ok(self.state().region(|region| before(region, deletions, epoch)).pop().or(Some(first)))
+        Ok(self.region(|region| before(region, deletions, epoch)).pop().or(Some(first)))
     }
 
     async fn has_reached(self: &Arc<Self>, partition: &Partition, next: i64) -> Result<bool, Code> {
@@ -67,19 +67,18 @@ impl Topics {
     /// Returns true if a topic of these offsets may have been cut, or was deleted before.
     pub(super) fn has_epochs(&self, offsets: &Offsets) -> bool {
         offsets.keys().any(|topic| self.life(topic) > 0)
-            || self.state().region(|region| after(region.membership().decided()) > FIRST)
+            || self.region(|region| after(region.membership().decided()) > FIRST)
     }
 
     /// Moves offsets of lost records back. Fails while a cut that may concern one is not known yet. May wait for the disk.
     pub(super) fn rewind(&self, offsets: &mut Offsets) -> Result<(), Code> {
         for (topic, partitions) in offsets {
             let Ok(category) = category_of(topic) else { continue };
-            let is_log = self.state().region(|region| log_partitions(region, &category)).is_some();
+            let is_log = self.region(|region| log_partitions(region, &category)).is_some();
             for (nth, offset) in partitions {
                 let nth = nth.cast_unsigned();
                 let cut = if is_log {
-                    let stream =
-                        self.state().region(|region| partition_stream(region, &category, nth));
+                    let stream = self.region(|region| partition_stream(region, &category, nth));
                     let jumps = self.jumps(&Partition::Log(stream.clone()));
                     let next = u64::try_from(offset.next).map_or(0, |next| jumps.revision(next));
                     if jumps.end(next).cast_signed() < offset.next
@@ -91,7 +90,7 @@ impl Topics {
                         .filter(|cut| *cut < next)
                         .map(|cut| jumps.end(cut))
                 } else {
-                    let by_time = || self.state().region(Restores::of).epoch_at(offset.asked_ms);
+                    let by_time = || self.region(Restores::of).epoch_at(offset.asked_ms);
                     let epoch = offset.epoch.or(offset.asked_epoch).unwrap_or_else(by_time);
                     self.cut(&Partition::Category(category.clone(), nth as usize), epoch)?
                 };

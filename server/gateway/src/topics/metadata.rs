@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Pass;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::event::category;
@@ -15,8 +14,8 @@ use anabranch_core::topic::Settings;
 use anabranch_views::offsets::{NotBuilt, PARTITIONS};
 use tokio::time::timeout;
 
-use super::Session;
-use super::{Topics, epochs};
+use super::{Session, Topics, epochs};
+use crate::Pass;
 
 /// Largest number of topics in the list of all.
 const LISTED_MAX: usize = 10_000;
@@ -118,7 +117,7 @@ impl Session {
             let id = if count.is_ok() { self.kafka.topic_id(&name) } else { id };
             let category = category_of(&name).unwrap_or_default();
             let epoch = |nth| {
-                self.kafka.state().region(|region| {
+                self.kafka.region(|region| {
                     epochs::current(region, &partition_stream(region, &category, nth))
                 })
             };
@@ -144,13 +143,13 @@ impl Session {
 impl Topics {
     /// Returns the settings for the stream of a partition.
     pub(super) fn settings_of(&self, stream: &str) -> Settings {
-        self.state().region(|region| region.retention().topic(category(stream)).settings)
+        self.region(|region| region.retention().topic(category(stream)).settings)
     }
 
     /// Returns the number of times that a topic was deleted.
     pub(super) fn life(&self, topic: &str) -> u32 {
         let category = category_of(topic).unwrap_or_default();
-        self.state().region(|region| region.retention().topic(&category).life)
+        self.region(|region| region.retention().topic(&category).life)
     }
 
     /// Returns the id by which clients tell a topic from a deleted one of the same name.
@@ -170,9 +169,9 @@ impl Topics {
         let category = permitted(pass, verbs, topic)?;
         let partition = partition.cast_unsigned();
         let is_declared =
-            || self.state().region(|region| region.stream(&declaring_stream(&category)).is_some());
+            || self.region(|region| region.stream(&declaring_stream(&category)).is_some());
         // The record of a new topic can be behind a client that comes from another node.
-        let in_log = self.state().region(|region| {
+        let in_log = self.region(|region| {
             Some((of_log(region, &category)?, partition_stream(region, &category, partition)))
         });
         match in_log {
@@ -205,7 +204,7 @@ impl Topics {
         if !pass.sees(&Streams::Category(category.clone())) {
             permitted(pass, &[Verb::Read], topic)?;
         }
-        let of_log = || self.state().region(|region| of_log(region, &category)).map(Ok);
+        let of_log = || self.region(|region| of_log(region, &category)).map(Ok);
         let count = of_log().unwrap_or_else(|| {
             let of_category = self.category_partitions(&category, counted);
             // The event that makes a log topic also counts as one of its category. It may have come just now.
@@ -228,14 +227,13 @@ impl Topics {
         }
         counted?;
         let ends = self.offsets.held_ends(&**self.state(), category)?;
-        let announced =
-            || self.state().region(|region| region.retention().topic(category).announced);
+        let announced = || self.region(|region| region.retention().topic(category).announced);
         Ok(if ends.iter().any(|end| *end > 0) { PARTITIONS as u32 } else { announced() })
     }
 
     fn all_topics(&self, pass: &Pass) -> BTreeSet<String> {
         let mut categories = self.offsets.categories(LISTED_MAX).unwrap_or_default();
-        self.state().region(|region| {
+        self.region(|region| {
             let homed = region.homes().categories().map(|(name, _)| name);
             categories.extend(
                 homed

@@ -13,8 +13,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::reads::reading::has_other_payload;
-use crate::{Append, AppendError, Call, Doubt, Gateway, SpareAppend};
 use anabranch_core::event::{ContentHash, ProducerTag, RequestRef};
 use anabranch_core::happened::{RECOVERED_KEY, SKEW_MS};
 use anabranch_core::refusal::Invalid;
@@ -30,6 +28,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::coordinator::{await_regions, regions_for};
 use super::memo::Memo;
+use crate::reads::reading::has_other_payload;
+use crate::{Append, AppendError, Call, Doubt, Gateway, SpareAppend};
 
 /// Random bits of a producer's id. The bits above them hold the time of its birth, in steps of [`BIRTH_STEP_MS`].
 const RANDOM_BITS: u32 = 36;
@@ -110,7 +110,7 @@ pub(super) struct Writer<'a> {
 
 impl Writer<'_> {
     fn state(&self) -> &Arc<ShardState> {
-        self.gateway.shard_of_access().state()
+        self.gateway.first_shard().state()
     }
 
     fn in_doubt(&self, why: String) -> AppendError {
@@ -146,7 +146,7 @@ impl Writer<'_> {
 
     async fn await_end(&self, stream: &str, end: u64) -> Result<(), AppendError> {
         let mut applied = self.state().applied();
-        while self.state().region(|region| revisions(region, stream)) < end {
+        while self.gateway.region(|region| revisions(region, stream)) < end {
             if !matches!(timeout_at(self.deadline, applied.changed()).await, Ok(Ok(()))) {
                 return Err(self.in_doubt(format!("the end of {stream} has not arrived here yet")));
             }
@@ -172,7 +172,7 @@ impl Writer<'_> {
             };
             let batch = spare.append();
             let stream = &batch.submission.request.events[0].stream;
-            let is_used = self.state().region(|region| region.has_written(retry.tag)) == Some(true);
+            let is_used = self.gateway.region(|region| region.has_written(retry.tag)) == Some(true);
             let end = match self.find(retry, &batch).await? {
                 Ok(written) => return Ok(written),
                 // The sequences have wrapped around. The producer must begin anew.
@@ -206,7 +206,7 @@ impl Writer<'_> {
     /// have a subject.
     async fn differs(&self, offset: u64, events: &[Event]) -> Result<bool, AppendError> {
         if self.state().keys().is_none()
-            && self.state().region(|region| region.residency().is_empty())
+            && self.gateway.region(|region| region.residency().is_empty())
         {
             return Ok(false);
         }
@@ -246,7 +246,7 @@ impl Writer<'_> {
         let request = &batch.submission.request;
         let stream = request.events[0].stream.clone();
         let content = request.content_hash();
-        let (end, is_absent) = self.state().region(|region| {
+        let (end, is_absent) = self.gateway.region(|region| {
             let key = RequestKey { producer: Some(tag), ids: &[], content, first_sent: floor };
             // The memory forgets the batches of a producer in their order.
             let is_next = previous.and_then(|previous| region.has_written(previous)) == Some(true)
@@ -283,7 +283,7 @@ impl Writer<'_> {
             Ok(Searched::NotBefore(end)) => Ok(Err(end)),
             Ok(Searched::Purged) => {
                 let problem = "may repeat records that are purged; continue with a new producer";
-                Err(Refusal::Invalid(Invalid::new("batch", problem, 0, 0)).into())
+                Err(Refusal::Invalid(Invalid::of("batch", problem)).into())
             }
             Err(error) => Err(self.in_doubt(format!("look for an earlier attempt: {error}"))),
         }

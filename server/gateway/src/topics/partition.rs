@@ -75,13 +75,13 @@ impl Topics {
     /// Returns the translation between the offsets of clients and the dense ones in this crate.
     pub(super) fn jumps(&self, partition: &Partition) -> Jumps {
         let Partition::Log(stream) = partition else { return Jumps::default() };
-        self.state().region(|region| region.retention().topic(category(stream)).jumps_of(stream))
+        self.region(|region| region.retention().topic(category(stream)).jumps_of(stream))
     }
 
     /// Returns the offset after the last record that can be read.
     pub(super) fn end(&self, partition: &Partition) -> Result<u64, Code> {
         Ok(match partition {
-            Partition::Log(stream) => self.state().region(|region| revisions(region, stream)),
+            Partition::Log(stream) => self.region(|region| revisions(region, stream)),
             Partition::Category(category, nth) => {
                 let ends = self.offsets.ends(category).map_err(not_built)?;
                 self.end_among(&ends, category, *nth)
@@ -91,7 +91,7 @@ impl Topics {
 
     /// Returns one of the ends that were read for a category. They do not count if it has become a log topic since.
     pub(super) fn end_among(&self, ends: &[u64], category: &str, nth: usize) -> u64 {
-        let is_log = self.state().region(|region| log_partitions(region, category).is_some());
+        let is_log = self.region(|region| log_partitions(region, category).is_some());
         ends.get(nth).copied().filter(|_| !is_log).unwrap_or_default()
     }
 
@@ -110,7 +110,7 @@ impl Topics {
 
     /// Returns false if each offset of the partition has a record. Never waits for the disk.
     fn may_have_holes(&self, partition: &Partition) -> bool {
-        self.state().region(|region| {
+        self.region(|region| {
             let deleted = region.retention().deleted();
             match partition {
                 Partition::Log(stream) => !deleted.of_stream(stream).is_empty(),
@@ -125,7 +125,7 @@ impl Topics {
     pub(super) fn first_at_hand(&self, partition: &Partition) -> Option<u64> {
         // Compaction by key does not move the first offset.
         if let Partition::Log(stream) = partition
-            && let Some(first) = self.state().region(|region| {
+            && let Some(first) = self.region(|region| {
                 region.retention().deleted().compacted(stream).map(|compacted| compacted.start)
             })
         {
@@ -136,8 +136,7 @@ impl Topics {
         }
         let start = self.starts.of(partition)?;
         let (stream, Dot { origin, seq }) = start.record?;
-        let is_gone =
-            self.state().region(|region| region.retention().deleted().has(&stream, &origin, seq));
+        let is_gone = self.region(|region| region.retention().deleted().has(&stream, &origin, seq));
         (!is_gone).then_some(start.offset)
     }
 

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{AppendError, Call, outcome_of};
 use anabranch_base::admission::Outcome;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::event::ProducerTag;
@@ -17,8 +16,6 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::Fault;
-use super::Session;
 use super::batch::{Batch, FRAME_BYTES, too_large};
 use super::by_topic::{self, ByTopic};
 use super::checked::Checked;
@@ -27,6 +24,8 @@ use super::once::{Retry, Writer, Written, birth_of};
 use super::record::{events_with_subjects, produced_ms, timed};
 use super::residency::NOT_HELD;
 use super::sequences::Numbered;
+use super::{Fault, Session};
+use crate::{AppendError, Call, outcome_of};
 
 /// Memory of a wave: while its caller is short of memory, and otherwise.
 const SMALL_WAVE_BYTES: usize = 1024 * 1024;
@@ -286,29 +285,27 @@ impl Session {
                 Some(events) => events,
                 None => timed(part, events_with_subjects(stream, part.records()?)?),
             };
-            let written =
-                if let Some((batch, (producer, sequences))) = attempt.numbered.zip(part.producer) {
-                    let numbered = Numbered { sequences, ..batch };
-                    let retry = Retry {
-                        tag: numbered.tag(sequences.next),
-                        previous: Some(numbered.tag(sequences.first)),
-                        floor: birth_of(
-                            producer.id,
-                            self.kafka.state().region(|region| region.newest_stamp()),
-                        ),
-                        since,
-                        made_ms: Some(produced_ms(&events[0])),
-                    };
-                    if is_first
-                        && let Some(written) =
-                            self.check_order(&writer, numbered, retry, &events).await?
-                    {
-                        return Ok(written);
-                    }
-                    writer.append_once(retry, submission(None, events)).await
-                } else {
-                    writer.append(submission(None, events).into()).await
+            let written = if let Some((batch, (producer, sequences))) =
+                attempt.numbered.zip(part.producer)
+            {
+                let numbered = Numbered { sequences, ..batch };
+                let retry = Retry {
+                    tag: numbered.tag(sequences.next),
+                    previous: Some(numbered.tag(sequences.first)),
+                    floor: birth_of(producer.id, self.kafka.region(|region| region.newest_stamp())),
+                    since,
+                    made_ms: Some(produced_ms(&events[0])),
                 };
+                if is_first
+                    && let Some(written) =
+                        self.check_order(&writer, numbered, retry, &events).await?
+                {
+                    return Ok(written);
+                }
+                writer.append_once(retry, submission(None, events)).await
+            } else {
+                writer.append(submission(None, events).into()).await
+            };
             let Err(AppendError::Refused(refusal)) = &written else { return Ok(written?) };
             let waits = if is_first { refusal.is_queue_full() } else { refusal.retryable() };
             let pause = refusal.retry_after().unwrap_or(RETRY_AFTER);
@@ -329,8 +326,7 @@ impl Session {
         events: &[Event],
     ) -> Result<Option<Written>, Fault> {
         let is_next = || {
-            self.outcomes
-                .is_next(batch, |tag| self.kafka.state().region(|region| region.has_written(tag)))
+            self.outcomes.is_next(batch, |tag| self.kafka.region(|region| region.has_written(tag)))
         };
         if is_next() {
             return Ok(None);

@@ -11,11 +11,10 @@ use anabranch_core::kafka::group::{Answer, By, Offset, Offsets, Pending, Request
 use anabranch_core::kafka::transaction::{self, Producer};
 use tokio::time::{Instant, sleep};
 
-use super::Session;
-use super::Topics;
 use super::by_topic::{self, ByTopic};
 use super::coordinator::ask_transaction;
 use super::metadata::Partition;
+use super::{Session, Topics};
 
 /// Bytes of the text that goes with an offset.
 const METADATA_BYTES: usize = 4096;

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Call;
 use anabranch_base::env::blocking;
 use anabranch_core::Event;
 use anabranch_core::kafka::promise::{Promise, end_after};
@@ -23,6 +22,7 @@ use super::Topics;
 use super::coordinator::open_transactions;
 use super::partition::unreadable;
 use super::produce::submission;
+use crate::Call;
 
 /// Longest wait for transactions to end, which makes a promise needless, and the pause between two looks.
 const ENDED_WITHIN: Duration = Duration::from_millis(500);
@@ -45,7 +45,7 @@ pub(super) struct Promised {
 
 impl Topics {
     fn length(&self, stream: &str) -> u64 {
-        self.state().region(|region| revisions(region, stream))
+        self.region(|region| revisions(region, stream))
     }
 
     fn promises_of(&self, stream: &str) -> String {

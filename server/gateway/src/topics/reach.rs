@@ -9,10 +9,8 @@ use anabranch_core::kafka::{Code, category_of, partition_stream};
 use anabranch_core::topic::MIN_REGIONS;
 use tokio::time::Instant;
 
-use super::Fault;
-use super::Session;
-use super::Topics;
 use super::residency::NOT_HELD;
+use super::{Fault, Session, Topics};
 
 /// Silence after which a region does not count for the setting of a topic.
 const AWAY_AFTER: Duration = Duration::from_secs(5);
@@ -60,7 +58,7 @@ impl Session {
         let is_passing = matches!(fault.code, Code::NotEnoughReplicas | Code::RequestTimedOut);
         let needs_others = || {
             let category = category_of(topic).unwrap_or_default();
-            self.kafka.state().region(|region| {
+            self.kafka.region(|region| {
                 let home = region.homes().of(&partition_stream(
                     region,
                     &category,
@@ -80,11 +78,11 @@ impl Session {
 impl Topics {
     /// Returns the time since each other member was heard. Only the leader knows that.
     fn silences(&self) -> Option<Vec<Duration>> {
-        let shard = self.gateway().shard_of_access();
+        let shard = self.gateway().first_shard();
         let is_leader = shard.raft().leadership().borrow().mine;
         let links = self.gateway().gossip().filter(|_| is_leader)?.links(shard.id());
         let own = self.gateway().identity().region();
-        Some(self.state().region(|region| {
+        Some(self.region(|region| {
             let others = region.members().iter().filter(|name| *name != own);
             // A link that has not begun yet has not been silent.
             let link = |name: &RegionName| links.iter().find(|link| link.region == *name);

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Range;
 
-use crate::reads::reading::{Plain, payload};
 use anabranch_core::Dot;
 use anabranch_core::bundle::Outline;
 use anabranch_core::kafka::kind::adds_partition;
@@ -20,6 +19,7 @@ use super::metadata::Partition;
 use super::partition::{Pick, damaged, unreadable};
 use super::record::record_of;
 use super::restores::Restores;
+use crate::reads::reading::{Plain, payload};
 
 /// Number of look-ups that one read of a partition makes at most, and of the events that it passes.
 const LOOK_UPS: usize = 64;
@@ -226,7 +226,7 @@ impl<'a> Reading<'a> {
                     Partition::Log(_) => kafka.epoch_of(&source.keep(&event)),
                     Partition::Category(..) => {
                         let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-                        kafka.state().region(Restores::of).epoch_of(&dot)
+                        kafka.region(Restores::of).epoch_of(&dot)
                     }
                 });
                 let limit =

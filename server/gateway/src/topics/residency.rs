@@ -32,7 +32,7 @@ pub(super) fn home_for(region: &Region, category: &str, own: &RegionName) -> Reg
 impl Topics {
     /// Refuses unless this region and the home may hold the records of a partition.
     pub(super) fn check_residency(&self, stream: &str) -> Result<(), Refusal> {
-        self.state().region(|region| {
+        self.region(|region| {
             region.residency().check(stream, self.gateway().identity().region())?;
             if let Some(home) = region.homes().of(stream) {
                 region.residency().check(stream, &home.region)?;

@@ -69,7 +69,7 @@ impl Topics {
         partition: &Partition,
         epoch: i32,
     ) -> Result<Option<u64>, Code> {
-        let Restores(all) = self.state().region(Restores::of);
+        let Restores(all) = self.region(Restores::of);
         let Some(Restore { kept, .. }) = all.iter().find(|one| one.epoch > epoch) else {
             return Ok(None);
         };

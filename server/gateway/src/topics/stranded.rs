@@ -70,17 +70,17 @@ pub(super) async fn keep_converting(kafka: Arc<Topics>) {
     let mut warned = BTreeSet::new();
     loop {
         sleep(LOOK_EVERY).await;
-        let leads = gateway.shard_of_access().raft().leadership().borrow().ready;
-        let topics = kafka.state().region(log_topics);
+        let leads = gateway.first_shard().leads();
+        let topics = kafka.region(log_topics);
         if !leads || topics.is_empty() {
             continue;
         }
-        let listing = kafka.state().region(Region::listing);
+        let listing = kafka.region(Region::listing);
         search = blocking(move || search.advance(topics, &listing)).await;
         for (name, stream) in &search.found {
             let topic = topic_of(name);
-            let shape = kafka.state().region(|region| Shape::of(region, name));
-            if kafka.state().region(|region| {
+            let shape = kafka.region(|region| Shape::of(region, name));
+            if kafka.region(|region| {
                 shape.topic.life == 0 && shape.streams().all(|one| region.stream(&one).is_none())
             }) {
                 let deadline = Instant::now() + CONVERT_WITHIN;

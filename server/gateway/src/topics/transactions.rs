@@ -5,14 +5,13 @@ use anabranch_core::kafka::transaction::{Answer, Producer, Request};
 use anabranch_core::kafka::{Code, is_id};
 use bytes::Bytes;
 
-use super::Fault;
-use super::Session;
 use super::batch::Batch;
 use super::by_topic::{self, ByTopic};
 use super::checked::Checked;
 use super::coordinator::ask_transaction;
 use super::once::new_producer;
 use super::produce::Ack;
+use super::{Fault, Session};
 
 /// Bytes of the batches that are staged at once. They share an append with the state of their transaction.
 const STAGE_BYTES: usize = 2 * 1024 * 1024;
@@ -45,7 +44,7 @@ impl Session {
             self.pass
                 .check_some(&Verb::Append.on(Streams::ALL))
                 .map_err(|_| Code::ClusterAuthorizationFailed)?;
-            let newest = self.kafka.state().region(|region| region.newest_stamp());
+            let newest = self.kafka.region(|region| region.newest_stamp());
             return Ok(Producer { id: new_producer(newest, nonce), epoch: 0 });
         };
         let init = Request::Init { user: self.pass.name().to_owned(), nonce, timeout_ms, known };

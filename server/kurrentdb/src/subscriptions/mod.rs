@@ -5,9 +5,6 @@ mod share;
 mod terms;
 mod unsent;
 
-pub(super) use hub::Hubs;
-
-use anabranch_gateway::kurrentdb::{Version, updates_of};
 use std::sync::Arc;
 
 use anabranch_base::env::Remote;
@@ -15,12 +12,16 @@ use anabranch_core::atlas::access::{Rule, of_group};
 use anabranch_core::groups::{Change, FILTER_BYTES, Group, Record};
 use anabranch_core::{Context, Event};
 use anabranch_gateway::appends::validate::{at_most, check_name};
+use anabranch_gateway::kurrentdb::{Side, Version, updates_of};
 use anabranch_gateway::{Call, Pass};
 use anabranch_proto::kurrentdb as wire;
 use anabranch_proto::kurrentdb::Empty;
 use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubscriptions;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+pub(super) use hub::Hubs;
+use hub::Joining;
+use terms::{Terms, group_name, position_text};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::error::{exception, missing, plain, refused};
@@ -29,9 +30,6 @@ use super::filter::{Source, compile};
 use super::read::Begin;
 use super::show::Show;
 use super::{KurrentDb, Port};
-use anabranch_gateway::kurrentdb::Side;
-use hub::Joining;
-use terms::{Terms, group_name, position_text};
 
 type Done = Result<Response<Empty>, Status>;
 

@@ -13,11 +13,11 @@ use anabranch_log::disk;
 use anabranch_log::store::StoreError;
 use anabranch_raft::{MachineFailed, Resume};
 use bytes::Bytes;
+use part::Part;
 use tokio::time::{Instant, sleep};
 
 use super::machine::Checkpointer;
 use super::snapshot::{Sink, SnapshotError};
-use part::Part;
 
 /// Pause between two looks at the end of the durable log.
 const DURABLE_LOOK: Duration = Duration::from_millis(2);

@@ -9,10 +9,10 @@ use anabranch_core::order::Mark;
 use anabranch_core::{Chain, Context};
 use anabranch_log::derived::heads::Pin;
 use anabranch_raft::Resume;
+pub use arrival::{Arrival, Arrived};
 use bytes::Bytes;
 
 use super::order::{OrderView, decode_marks, encode_marks};
-pub use arrival::{Arrival, Arrived};
 
 const VERSION: u8 = 1;
 /// Folder of a shard with its files of heads.

@@ -22,8 +22,11 @@ use anabranch_log::derived::Checkpoints;
 use anabranch_log::derived::heads::{HeadFiles, HeadScrubber};
 use anabranch_log::store::Sealing;
 use anabranch_raft::{Identity, Machine, MachineFailed, Resume, Snapshots};
+pub(crate) use bases::{Pinned, forget_derived, renew_states};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use heads::Heads;
+pub use missing::withheld_on_disk;
 use parking_lot::Mutex;
 
 use super::adoption::Adoption;
@@ -32,10 +35,6 @@ use super::order::{decode_marks, encode_marks};
 use super::state::ShardState;
 use super::terms::TermStarts;
 use crate::{ShardConfig, ShardParts};
-use heads::Heads;
-
-pub(crate) use bases::{Pinned, forget_derived, renew_states};
-pub use missing::withheld_on_disk;
 
 /// Applied bytes between two checkpoints while the state is small. A start has to apply at most this much
 /// again.

@@ -16,10 +16,10 @@ use anabranch_log::store::{BundleSlice, Store, StoreError};
 use anabranch_views::pace::Pace;
 use bytes::Bytes;
 use parking_lot::RwLock;
+use thin::thin;
 use tokio::sync::watch;
 
 use super::state::ShardState;
-use thin::thin;
 
 /// Bytes of bundles that one read takes from an origin.
 const READ_BYTES: usize = 1024 * 1024;

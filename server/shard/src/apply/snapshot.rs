@@ -17,7 +17,6 @@ use std::io;
 use anabranch_core::DecodeError;
 use anabranch_log::LogError;
 use anabranch_log::store::{ArchiveError, StoreError};
-
 pub(crate) use archived::Archived;
 pub use chunk::{Chunk, commands_in};
 pub(crate) use filling::refetch;

@@ -98,8 +98,7 @@ impl Heads {
     /// # Errors
     /// It is malformed.
     pub fn decode(message: Bytes) -> Result<Self, Status> {
-        Self::read(&mut Reader::new(message))
-            .map_err(|error| invalid("heads", &error.to_string(), 0, 0))
+        Self::read(&mut Reader::new(message)).map_err(|error| invalid("heads", &error.to_string()))
     }
 
     fn read(reader: &mut Reader) -> Result<Self, DecodeError> {

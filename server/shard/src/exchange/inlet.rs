@@ -13,14 +13,13 @@ use anabranch_core::signing::SignedHead;
 use anabranch_core::{Context, Digest, Origin, RegionName, Seq};
 use anabranch_gossip::OfferError;
 use parking_lot::Mutex;
+pub(crate) use sink::InletSink;
 use tokio::sync::{Notify, watch};
 
 use super::forks::Fork;
 use super::payloads::Waits;
 use crate::apply::state::ShardState;
 use crate::guard::evidence::Evidence;
-
-pub(crate) use sink::InletSink;
 
 /// Importer of the current leadership, if this node leads.
 pub(crate) struct Inlet {

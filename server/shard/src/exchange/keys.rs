@@ -89,7 +89,7 @@ impl Shard {
             .ok_or_else(|| Status::failed_precondition(KeyError::NoMaster.to_string()))?;
         let names = Name::decode_all(names, KEYS_AT_ONCE)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let standing = self.state().region(|region| region.membership().status(asker));
+        let standing = self.region(|region| region.membership().status(asker));
         // A sealed region would never hear that a key is to be destroyed.
         let ahead = if standing == Some(Standing::Sealed) { 0 } else { KEYS_AT_ONCE };
         keys.wrapped(&names, ahead).map_err(|error| Status::unavailable(error.to_string()))

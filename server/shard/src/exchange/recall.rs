@@ -139,7 +139,7 @@ impl Shard {
     /// # Errors
     /// This node does not lead.
     pub fn last_received(&self, origin: &Origin) -> Result<Bytes, Status> {
-        let head = self.state().region(|region| self.inner.inlet.last_received(region, origin));
+        let head = self.region(|region| self.inner.inlet.last_received(region, origin));
         let mut answer = Vec::new();
         if let Some(head) = head.map_err(|error| Status::unavailable(error.to_string()))? {
             head.encode(&mut answer);
@@ -157,7 +157,7 @@ impl Shard {
             return Vec::new();
         }
         let own = self.raft().identity().region();
-        let mut members = self.state().region(|region| region.members().to_vec());
+        let mut members = self.region(|region| region.members().to_vec());
         members.retain(|other| other != own && !inner.evidence.has_ever_answered(other));
         members
     }

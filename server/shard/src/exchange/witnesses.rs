@@ -97,7 +97,7 @@ pub(crate) async fn are_confirmed(
 impl Shard {
     /// Answers the question of another region for public keys.
     pub fn testimony(&self) -> Bytes {
-        self.state().region(|region| Testimony::of(region, &*self.inner.scheme)).encode()
+        self.region(|region| Testimony::of(region, &*self.inner.scheme)).encode()
     }
 
     /// Answers the question of another region whether this log holds these bundles.

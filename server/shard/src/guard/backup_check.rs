@@ -56,7 +56,7 @@ impl BackupAhead {
 impl Shard {
     /// Returns the state of the comparison of this log with its backup.
     pub fn backup_check(&self) -> BackupCheck {
-        let own = self.state().region(|region| region.origin().cloned());
+        let own = self.region(|region| region.origin().cloned());
         self.inner.evidence.backup_check(own.as_ref())
     }
 

@@ -8,7 +8,7 @@ use crate::Shard;
 impl Shard {
     /// Returns true once the log has its first command.
     pub fn is_born(&self) -> bool {
-        self.state().region(|region| region.origin().is_some())
+        self.region(|region| region.origin().is_some())
     }
 
     /// Waits until the log has its first command.
@@ -48,7 +48,7 @@ impl Shard {
     /// rolled back lacks some: while its leader still listens to the others, and as a guest afterwards.
     pub fn speaks_for_region(&self) -> bool {
         self.raft().tells_whole()
-            && self.state().region(|region| region.inactive()) != Some(Inactive::Guest)
+            && self.region(|region| region.inactive()) != Some(Inactive::Guest)
     }
 
     /// Returns why appends cannot succeed on this node, or why reads show the past. `None` if the node is

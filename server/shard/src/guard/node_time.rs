@@ -20,13 +20,13 @@ use anabranch_core::planted::{self, Bug};
 use anabranch_log::disk::{Disk, OpenMode};
 use anabranch_raft::{RaftGroup, TimeAnswer, TimeAsker};
 use bytes::Bytes;
-use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
-
-use super::clock_guard::{ClockDoubted, Contradiction, ROUND_TRIP_MAX, Reading, WAY};
 pub(crate) use keeper::Verdict;
 use keeper::{Keeper, Teller};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 use told::{Past, Told};
+
+use super::clock_guard::{ClockDoubted, Contradiction, ROUND_TRIP_MAX, Reading, WAY};
 
 /// File in the data directory with the clock's [`Past`].
 const CLOCK_FILE: &str = "clock";

@@ -13,7 +13,6 @@ use anabranch_core::Refusal;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
-
 pub use window::Report;
 use window::Windows;
 

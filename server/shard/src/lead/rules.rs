@@ -19,9 +19,8 @@ use tokio::time::{Instant, sleep};
 
 use self::catalog::Catalog;
 use self::compare::{Repair, repairs};
-use crate::Shard;
-
 pub use self::groups::{GroupStep, GroupSteps, group_place};
+use crate::Shard;
 
 /// Pause between two comparisons.
 const COMPARE_EVERY: Duration = Duration::from_millis(500);
@@ -44,7 +43,7 @@ pub async fn converge_rules(shards: Vec<Shard>) {
         sleep(COMPARE_EVERY).await;
         let before = std::mem::take(&mut due_since);
         let is_off = planted::is(Bug::RulesNotCopied) || planted::is(Bug::RuleInFirstShardOnly);
-        if is_off || !shards.iter().any(leads) {
+        if is_off || !shards.iter().any(Shard::leads) {
             continue;
         }
         let found;
@@ -57,7 +56,7 @@ pub async fn converge_rules(shards: Vec<Shard>) {
             let key = (stream.clone(), repair.event.payload.clone());
             let since = before.get(&key).copied().unwrap_or_else(Instant::now);
             let grace = if repair.began_here { GRACE } else { GRACE_ABROAD };
-            if before.contains_key(&key) && since.elapsed() >= grace && leads(shard) {
+            if before.contains_key(&key) && since.elapsed() >= grace && shard.leads() {
                 let written = written.entry(stream).or_default();
                 match write(shard, repair, *written).await {
                     Ok(()) => *written += 1,
@@ -75,10 +74,6 @@ pub async fn converge_rules(shards: Vec<Shard>) {
             warned = Instant::now();
         }
     }
-}
-
-fn leads(shard: &Shard) -> bool {
-    shard.raft().leadership().borrow().ready
 }
 
 /// Appends a repair, unless its stream has got other events since the comparison than the `written` repairs.

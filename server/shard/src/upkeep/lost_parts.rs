@@ -47,7 +47,7 @@ pub enum GiveUpError {
 impl Shard {
     /// Returns the lost parts whose copies this node could use now, with the ids of their objects.
     pub fn wanted_copies(&self) -> Vec<(u128, Part)> {
-        if !self.raft().leadership().borrow().ready || self.state().lost_parts.has_remedies() {
+        if !self.leads() || self.state().lost_parts.has_remedies() {
             return Vec::new();
         }
         let lost = self.state().store().lost_parts().into_iter();

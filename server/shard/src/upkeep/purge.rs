@@ -26,6 +26,12 @@ use anabranch_log::store::{
 use anabranch_raft::RaftGroup;
 use anabranch_views::conflicts::{ConflictError, Conflicts, Needed};
 use anabranch_views::read::cut_within;
+use archive::Archive;
+pub(super) use archive::Waste;
+use copy::{Copying, Thinning, Written};
+use plan::{Estimate, Limits, Plan};
+use ripe::{Known, Ripening, may_purge};
+use survey::{Backoff, Survey};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -34,13 +40,6 @@ use crate::apply::invariants::{Violation, store_covers};
 use crate::apply::machine::{Checkpointer, Pinned};
 use crate::apply::state::ShardState;
 use crate::guard::trusted_clock::TrustedClock;
-use archive::Archive;
-use copy::{Copying, Thinning, Written};
-use plan::{Estimate, Limits, Plan};
-use ripe::{Known, Ripening, may_purge};
-use survey::{Backoff, Survey};
-
-pub(super) use archive::Waste;
 
 /// Longest time for which a snapshot that is being read holds a purge back. The reader must then begin again.
 const READERS_WITHIN: Duration = Duration::from_secs(6 * 3600);

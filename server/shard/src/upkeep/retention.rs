@@ -42,10 +42,10 @@ impl Shard {
             if !self.awaited_since_start().is_empty() {
                 continue;
             }
-            let has_work = self.state().region(|region| {
+            let has_work = self.region(|region| {
                 region.inactive().is_none() && region.retention().rules().next().is_some()
             });
-            if has_work && self.raft().leadership().borrow().ready {
+            if has_work && self.leads() {
                 sweeper = self.sweep(sweeper, &first).await.unwrap_or_else(|error| {
                     tracing::warn!(
                         error = format!("{error:#}"),
@@ -77,8 +77,8 @@ impl Shard {
 
     /// Returns the groups that a deletion or a new filter may concern, if this node leads. Says of each if it has failed events.
     fn groups_to_tidy(&self) -> Vec<(String, bool)> {
-        let leads = self.raft().leadership().borrow().ready;
-        self.state().region(|region| {
+        let leads = self.leads();
+        self.region(|region| {
             let has_deleted = !region.retention().deleted().is_empty();
             let groups = region.groups().iter();
             let groups =
@@ -108,7 +108,7 @@ impl Shard {
     }
 
     fn rules_of(&self, category: &str) -> Vec<(Scope, RetentionPolicy)> {
-        self.state().region(|region| {
+        self.region(|region| {
             let rules = region.retention().rules();
             let rules = rules.filter(|(scope, _)| Categories::of(scope.category()).has(category));
             rules.map(|(scope, rule)| (scope.clone(), rule)).collect()
@@ -185,7 +185,7 @@ impl Shard {
     ) -> anyhow::Result<bool> {
         loop {
             // A rule that has just been lifted must delete nothing more. So no record of one may come between.
-            let rules = self.state().region(|region| {
+            let rules = self.region(|region| {
                 let names = names_of(record.scope().category()).map(Scope::Category);
                 let heads =
                     names.map(|scope| scope.records()).enumerate().filter_map(|(nth, stream)| {

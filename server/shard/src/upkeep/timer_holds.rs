@@ -21,7 +21,7 @@ impl Shard {
     /// # Errors
     /// A record cannot be read.
     pub fn timer_holds(&self) -> Result<(u64, Holds), StoreError> {
-        let records = self.state().region(|region| revisions(region, STREAM));
+        let records = self.region(|region| revisions(region, STREAM));
         let (mut read, mut holds) = self.known_timer_holds();
         while read < records
             && let Some(placed) = self.state().store().read_revision(STREAM, read)?
@@ -72,7 +72,7 @@ impl Shard {
         is_meant: impl Fn(&Region, &str) -> bool,
     ) -> Option<bool> {
         let search = async {
-            self.timers().reached(self.state().region(Region::position)).await;
+            self.timers().reached(self.region(Region::position)).await;
             let mut next = Some(Place::default());
             while let Some(first) = next {
                 let shard = self.clone();
@@ -80,7 +80,7 @@ impl Shard {
                 let waits = |region: &Region, timer: &Timer| {
                     revisions(region, &timer.records) == 1 && is_meant(region, timer.name().0)
                 };
-                if self.state().region(|region| page.iter().any(|timer| waits(region, timer))) {
+                if self.region(|region| page.iter().any(|timer| waits(region, timer))) {
                     return Some(true);
                 }
                 next = last.map(Place::next);

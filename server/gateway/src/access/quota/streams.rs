@@ -132,7 +132,7 @@ pub(super) fn begun_by(
         !kafka::is_ledger(&event.stream) || event.metadata.contains_key(Pass::AUTHOR)
     });
     let streams = events.map(|event| &event.stream).chain(&promised);
-    shard.state().region(|region| {
+    shard.region(|region| {
         let new = streams.filter(|stream| region.stream(stream).is_none());
         new.filter(|stream| has_author(shard.id(), stream) || may_write(permissions, stream))
             .cloned()

@@ -35,7 +35,7 @@ impl Admin {
         let identity = self.gateway.identity();
         let mut logs = BTreeSet::new();
         for shard in self.gateway.shards().iter() {
-            shard.state().region(|region| {
+            shard.region(|region| {
                 let members = region.membership();
                 let names = members.invited().map(|(name, _)| name).chain(members.all());
                 let names = names.filter(|name| members.status(name) != Some(Part::Sealed));
@@ -76,10 +76,10 @@ impl Admin {
         }
         let format = self.gateway.identity().reads();
         if format >= Format::SAFE_DEFAULTS {
-            shard.state().region(super::checks::has_no_idle_pattern)?;
+            shard.region(super::checks::has_no_idle_pattern)?;
         }
         if !strict_checks && format >= Format::SAFE_DEFAULTS {
-            shard.state().region(super::checks::before_finalizing)?;
+            shard.region(super::checks::before_finalizing)?;
         }
         shard.call_for_format(format);
         loop {

@@ -8,9 +8,9 @@ use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_shard::{Shard, ShardState};
 use tonic::Status;
 
-use super::{counts_partitions, not_now};
+use super::counts_partitions;
 use crate::Call;
-use crate::refusal::of_read;
+use crate::refusal::{not_now, of_read};
 
 /// Bytes of the log that are read at once.
 const PAGE_BYTES: usize = 1 << 20;
@@ -25,7 +25,7 @@ pub(super) async fn check(
 ) -> Result<(), Status> {
     let (state, rule) = (Arc::clone(shard.state()), rule.clone());
     let found = call.pass.account.long_work(move |_| find(&state, &rule, checked)).await;
-    let Some(found) = found.map_err(|error| of_read(error.into()))? else { return Ok(()) };
+    let Some(found) = found.map_err(of_read)? else { return Ok(()) };
     let (region, stream) = (&found.origin().region, timer::target_of(&found.event.stream));
     let problem = format!(
         "the rule is set, but {region} has written to {stream:.80} before it got the rule, so excluded regions keep or \

@@ -62,7 +62,7 @@ impl Appends {
             return Vec::new();
         }
         links.retain(|link| link.connected && link.silent < HEARD_WITHIN);
-        shard.state().region(|region| {
+        shard.region(|region| {
             let members = region.membership();
             links.retain(|link| {
                 members.has(self.gateway.identity().region())

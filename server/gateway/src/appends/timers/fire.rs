@@ -139,10 +139,10 @@ impl Appends {
         within: Duration,
         stream: Option<&str>,
     ) -> Result<usize, String> {
-        if !shard.raft().leadership().borrow().ready {
+        if !shard.leads() {
             return Ok(0);
         }
-        shard.timers().reached(shard.state().region(Region::position)).await;
+        shard.timers().reached(shard.region(Region::position)).await;
         let now_ms = self.gateway.clock().unix_ms();
         let until_ms = now_ms.saturating_add(within.as_millis().try_into().unwrap_or(u64::MAX));
         let mut sweep = Sweep::default();
@@ -172,7 +172,7 @@ impl Appends {
             return Err("the node has just started".to_owned());
         }
         let (mut records, mut holds) = shard.known_timer_holds();
-        if shard.state().region(|region| revisions(region, holds::STREAM)) != records {
+        if shard.region(|region| revisions(region, holds::STREAM)) != records {
             let shard = shard.clone();
             (records, holds) =
                 blocking(move || shard.timer_holds()).await.map_err(|error| error.to_string())?;
@@ -241,7 +241,7 @@ impl Appends {
                 Err(Unfired::Unreadable(why)) => why,
             };
             let timer = &part[0];
-            if shard.state().region(|region| is_ours(region, timer))
+            if shard.region(|region| is_ours(region, timer))
                 && !std::mem::replace(&mut sweep.has_stuck, true)
                 && sweep.logged.replace(timer.records.clone()).as_ref() != Some(&timer.records)
             {
@@ -291,8 +291,7 @@ fn next_batch(
     }
     let mut batch = Vec::new();
     let mut bytes = 0;
-    for timer in found.into_iter().filter(|one| shard.state().region(|region| is_ours(region, one)))
-    {
+    for timer in found.into_iter().filter(|one| shard.region(|region| is_ours(region, one))) {
         let place = timer.place;
         bytes += timer.bytes;
         batch.push(timer);

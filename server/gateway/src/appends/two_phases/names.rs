@@ -53,7 +53,7 @@ pub(super) fn region_of_attempt(
     id: EventId,
 ) -> Option<RegionName> {
     let name = pass.transaction_name(name);
-    shard.state().region(|region| {
+    shard.region(|region| {
         let has_it = |writer: &&RegionName| {
             region.receipt_of_event(&prepared::stream_of(&name, writer), id).is_some()
         };
@@ -71,8 +71,7 @@ pub(super) async fn stream_for(
 ) -> Result<String, Refusal> {
     let own = prepared::stream_of(&pass.transaction_name(name), region);
     let shared = prepared::stream_of(name, region);
-    let events =
-        shard.state().region(|region| region.stream(&shared)).map_or(0, |head| head.next_revision);
+    let events = shard.region(|region| region.stream(&shared)).map_or(0, |head| head.next_revision);
     if own == shared || !prepared::is_in_doubt(events) {
         return Ok(own);
     }

@@ -95,9 +95,9 @@ fn read(mut settlements: Vec<v1::Settlement>) -> Result<ByDelay, Status> {
     let mut by_delay = ByDelay::new();
     for (receipt, one) in receipts.into_iter().zip(settlements) {
         let outcome = match one.outcome() {
-            Asked::Unspecified => return Err(invalid("settlements.outcome", "is missing", 0, 0)),
+            Asked::Unspecified => return Err(invalid("settlements.outcome", "is missing")),
             Asked::Done | Asked::Park if one.delay_ms > 0 => {
-                return Err(invalid(DELAY, "is only for a retry", 0, 0));
+                return Err(invalid(DELAY, "is only for a retry"));
             }
             Asked::Done => Outcome::Done,
             Asked::Retry => Outcome::Retry(Reason::Said(one.reason)),

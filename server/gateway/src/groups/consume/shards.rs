@@ -83,10 +83,7 @@ impl Groups {
         let is_suspect = |region: &Region| {
             region.groups().named(group).is_ok_and(|group| groups::is_suspect(group, dot))
         };
-        self.gateway
-            .shards()
-            .get(dot.origin.shard)
-            .is_ok_and(|shard| shard.state().region(is_suspect))
+        self.gateway.shards().get(dot.origin.shard).is_ok_and(|shard| shard.region(is_suspect))
     }
 }
 

@@ -51,7 +51,7 @@ impl Groups {
     ) -> Result<BTreeSet<Dot>, Refusal> {
         let running = self.gateway.inner.dispatches[&shard.id()].lock().running.get(name).cloned();
         let mut forged = BTreeSet::new();
-        let mut unleased: Vec<Receipt> = shard.state().region(|region| {
+        let mut unleased: Vec<Receipt> = shard.region(|region| {
             let (group, era) = match era_of(shard, region, name) {
                 // The sequencer still recognises a retry after its group was deleted.
                 Err(Refusal::Group(_)) => return Ok::<_, Refusal>(Vec::new()),

@@ -54,7 +54,7 @@ impl Reads {
         wanted: &Filter,
         checked: &mut u64,
     ) -> Result<OlderTypes, Status> {
-        let shard = self.gateway.shards().first();
+        let shard = self.gateway.first_shard();
         let categories = match target {
             Target::Stream(name) | Target::Category(name) => vec![category(name).to_owned()],
             Target::All => {
@@ -62,7 +62,7 @@ impl Reads {
                 let end = state.region(|region| region.position());
                 let new = std::mem::replace(checked, end)..end;
                 let changed = blocking(move || schemas::set_within(&*state, new)).await;
-                changed.map_err(|error| of_read(error.into()))?
+                changed.map_err(of_read)?
             }
         };
         let categories = categories.iter().map(String::as_str).collect();

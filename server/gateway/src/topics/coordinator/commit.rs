@@ -11,7 +11,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{AppendError, Call, Gateway};
 use anabranch_base::env::blocking;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::kafka::transaction::{Answer, Commit, Request, Transaction};
@@ -37,6 +36,7 @@ use crate::appends::residency::keep_holders;
 use crate::topics::once::{Retry, Writer};
 use crate::topics::produce::{producer_id, submission};
 use crate::topics::residency::NOT_HELD;
+use crate::{AppendError, Call, Gateway};
 
 /// Time for the copies of a page. It leaves the coordinator time to note those that were made.
 const COPY_WITHIN: Duration = Duration::from_millis(2_500);
@@ -78,7 +78,7 @@ impl Coordinator {
         // A region on standby can neither stage nor copy.
         if is_known && is_on_standby(gateway) {
             let any = || {
-                gateway.shard_of_access().state().region(|region| {
+                gateway.region(|region| {
                     region
                         .members()
                         .iter()
@@ -231,7 +231,7 @@ impl Coordinator {
     /// Finishes the commits that clients and earlier leaders have left, and aborts overdue transactions. Never returns.
     #[anabranch_base::boxed]
     pub async fn keep_committing(self: Arc<Self>, gateway: Gateway) {
-        let shard = gateway.shard_of_access();
+        let shard = gateway.first_shard();
         let mut looked = None;
         loop {
             sleep(LOOK_EVERY).await;
@@ -243,7 +243,7 @@ impl Coordinator {
                 *self.leading.lock() = Some((leadership.term, Instant::now()));
             }
             // A region that is sealed leaves its commits to its heir.
-            let era = shard.state().region(|region| {
+            let era = shard.region(|region| {
                 let settled = region
                     .membership()
                     .statuses()
@@ -252,7 +252,7 @@ impl Coordinator {
                 Some((leadership.term, settled))
             });
             if std::mem::replace(&mut looked, era) != era {
-                let listing = shard.state().region(|region| region.listing());
+                let listing = shard.region(|region| region.listing());
                 let odd = blocking(move || {
                     let odd = listing
                         .within(COMMIT_PREFIX)
@@ -346,14 +346,14 @@ async fn copy_page(
     let page = staged.start;
     let (reader, name) = (writer.gateway.clone(), staging.clone());
     let (floor, Page { end, holders, mut streams, withheld }) = blocking(move || {
-        let log = reader.shard_of_access().state();
+        let log = reader.first_shard().state();
         let first = log.store().read_revision(&name, staged.start)?.ok_or(Trouble::Compacted)?;
         Ok::<_, Trouble>((first.stamp(), read_page(&reader, &name, staged)?))
     })
     .await?;
     streams.retain(|stream, _| !served.contains(stream));
     // This expectation marks a commit, which a newer residency rule does not refuse.
-    let log = writer.gateway.shard_of_access().state();
+    let log = writer.gateway.first_shard().state();
     let mark = log
         .region(|region| !region.residency().is_empty())
         .then(|| Expectation { stream: staging.clone(), expected: Expected::Any });

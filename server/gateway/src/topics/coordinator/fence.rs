@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Gateway;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::members::Change;
 use anabranch_core::kafka::category_of;
@@ -19,6 +18,7 @@ use anabranch_core::kafka::transaction::Transaction;
 
 use super::question::Question;
 use super::{Open, Trouble, ledger};
+use crate::Gateway;
 use crate::topics::epochs::{FIRST, after};
 
 impl<T> Open<T> {
@@ -28,7 +28,7 @@ impl<T> Open<T> {
         gateway: &Gateway,
         question: &Question,
     ) -> Result<usize, Trouble> {
-        let log = gateway.shard_of_access().state();
+        let log = gateway.first_shard().state();
         let now = log.region(|region| region.membership().decided().len());
         let known = match (self.changes.replace(now), self.ledger.head.as_ref()) {
             (Some(known), _) => known,
@@ -54,7 +54,7 @@ impl Open<Transaction> {
     ) -> Result<(), Trouble> {
         let known = self.changes_known(gateway, question).await?;
         let Some(head) = &self.ledger.head else { return Ok(()) };
-        let may_be_cut = gateway.shard_of_access().state().region(|region| {
+        let may_be_cut = gateway.region(|region| {
             region.membership().decided()[known..].iter().any(|one| match &one.what {
                 Change::Seal { region, .. } => *region == head.home,
                 other => matches!(other, Change::Restore { .. }),
@@ -75,7 +75,7 @@ impl Open<Group> {
         gateway: &Gateway,
         question: &Question,
     ) -> Result<bool, Trouble> {
-        let log = gateway.shard_of_access().state();
+        let log = gateway.first_shard().state();
         let known = self.changes_known(gateway, question).await?;
         let group = &mut self.ledger.state;
         let may_be_cut = log.region(|region| {

@@ -1,15 +1,15 @@
 //! The question what a region holds. The answer covers everything that the region had acknowledged when it was asked.
 
-use crate::Gateway;
 use anabranch_core::codec::Reader;
 use anabranch_core::{Context, RegionName};
 
 use super::question::{Reply, Request, question};
 use super::{ANSWER_WITHIN, Trouble};
+use crate::Gateway;
 
 /// Answers at the leader, once a quorum has confirmed that it still leads.
 pub(super) async fn answer(gateway: &Gateway, from: &str) -> Result<Reply, Trouble> {
-    let shard = gateway.shard_of_access();
+    let shard = gateway.first_shard();
     // A node of this region only wants to catch up with its leader.
     if from != gateway.identity().region().as_str() && !shard.speaks_for_region() {
         return Err(Trouble::Elsewhere);

@@ -1,6 +1,5 @@
 //! Groups at their coordinator: storing what they decide, and changing their home.
 
-use crate::Gateway;
 use anabranch_core::RegionName;
 use anabranch_core::kafka::{Code, group};
 use tokio::time::Instant;
@@ -8,6 +7,7 @@ use tokio::time::Instant;
 use super::ledger::Along;
 use super::question::{Place, Question};
 use super::{Coordinator, Open, Trouble, asking_region, is_on_standby, pass_of};
+use crate::Gateway;
 
 /// Distance between the epochs of two forced moves.
 const EPOCHS_OF_A_MOVE: u32 = 1 << 17;
@@ -47,7 +47,7 @@ impl Coordinator {
         let answer = open.ledger.state.handle(began.elapsed(), request);
         // A leader that was replaced may still say these things: they give nobody a partition or an offset.
         let is_harmless = matches!(answer, Ok(group::Answer::Wait(_)))
-            || (is_heartbeat && answer.is_ok() && gateway.shard_of_access().raft().is_in_touch());
+            || (is_heartbeat && answer.is_ok() && gateway.first_shard().raft().is_in_touch());
         if open.ledger.state.take_change() {
             let pass = is_new.then(|| pass_of(gateway, &question.on_behalf));
             match open.ledger.store(gateway, Along { pass, ..Along::default() }).await {

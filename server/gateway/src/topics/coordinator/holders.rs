@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::Gateway;
-use crate::route::Way;
 use anabranch_core::RegionName;
 use anabranch_core::atlas::members::Status;
 use anabranch_core::kafka::transaction;
@@ -11,6 +9,8 @@ use anabranch_core::residency::Holders;
 use bytes::Bytes;
 
 use super::question::{Question, Request};
+use crate::Gateway;
+use crate::route::Way;
 use crate::topics::residency::active_holder;
 
 /// Returns the streams of the batches that a request stages.
@@ -25,7 +25,7 @@ pub(super) fn staged_for(request: &transaction::Request) -> impl Iterator<Item =
 /// Keeps resident batches from third regions, and from an excluded coordinator. That one still gets the request, so that a
 /// producer whose id has moved there learns that it is fenced.
 pub(crate) fn confine(gateway: &Gateway, to: &RegionName, encoded: &mut Bytes, way: &mut Way) {
-    let log = gateway.shard_of_access().state();
+    let log = gateway.first_shard().state();
     if log.region(|region| region.residency().is_empty()) {
         return;
     }
@@ -42,7 +42,7 @@ pub(crate) fn confine(gateway: &Gateway, to: &RegionName, encoded: &mut Bytes, w
 
 /// Returns the holder that takes a commit over from this region.
 pub(super) fn successor(gateway: &Gateway, holders: &Holders) -> Option<RegionName> {
-    gateway.shard_of_access().state().region(|region| active_holder(region, holders))
+    gateway.region(|region| active_holder(region, holders))
 }
 
 /// Returns the name that stands among the served streams of a page, once a region has found that it lacks a batch of it.
@@ -57,7 +57,7 @@ pub(super) fn remaining(
     holders: &Holders,
     served: &BTreeSet<String>,
 ) -> Option<Holders> {
-    gateway.shard_of_access().state().region(|region| {
+    gateway.region(|region| {
         let may_have = |name: &RegionName| {
             name != gateway.identity().region()
                 && !served.contains(&lacking(name))

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::Gateway;
 use anabranch_core::RegionName;
 use anabranch_core::kafka::GROUP_PREFIX;
 use anabranch_core::kafka::group::{Answer, Group, Request};
@@ -13,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::ask_group;
 use super::ledger::{Head, Ledger};
+use crate::Gateway;
 
 /// Largest number of groups in a list.
 const LISTED_MAX: usize = 16_384;
@@ -34,7 +34,7 @@ impl Known {
         name: String,
         only: Option<&RegionName>,
     ) -> Option<Self> {
-        let log = gateway.shard_of_access().state();
+        let log = gateway.first_shard().state();
         let ledger = format!("{GROUP_PREFIX}{name}");
         let head = Head::of(log, &ledger).ok()??;
         let home =
@@ -49,7 +49,7 @@ impl Known {
 
 /// Returns the names of all groups, also of deleted ones. Waits for the disk.
 pub(in crate::topics) fn group_names(gateway: &Gateway) -> BTreeSet<String> {
-    let listing = gateway.shard_of_access().state().region(|region| region.listing());
+    let listing = gateway.region(|region| region.listing());
     let names = listing.within(GROUP_PREFIX).filter_map(|(stream, _)| {
         Some(stream.strip_prefix(GROUP_PREFIX)?.rsplit_once('/')?.0.to_owned())
     });

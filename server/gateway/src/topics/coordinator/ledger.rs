@@ -9,7 +9,6 @@
 
 use std::sync::Arc;
 
-use crate::{Call, Failed, Gateway, Pass};
 use anabranch_core::claim::Owned;
 use anabranch_core::kafka::WHOLE_EVERY;
 use anabranch_core::region::Region;
@@ -24,6 +23,7 @@ use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use super::{ANSWER_WITHIN, Trouble};
+use crate::{Call, Failed, Gateway, Pass};
 
 const STATE: &str = "State";
 const CHANGE: &str = "Change";
@@ -126,7 +126,7 @@ pub(super) struct Along {
 impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
     /// Reads a ledger up to its head. May wait for the disk.
     pub(super) fn load(gateway: &Gateway, name: &str, head: Option<Head>) -> Result<Self, Trouble> {
-        let log = gateway.shard_of_access().state();
+        let log = gateway.first_shard().state();
         let own = gateway.identity().region();
         let mut stored = Value::Object(Map::new());
         if let Some(head) = &head {

@@ -21,20 +21,10 @@ mod slots;
 mod spread;
 mod unfinished;
 
-pub(super) use commit::copy_tag;
-pub(super) use frontier::frontier_of;
-pub(crate) use holders::confine;
-pub(super) use known::{Known, current, group_names};
-pub(super) use ledger::fold;
-pub(super) use question::{ask_group, ask_transaction};
-pub(super) use spread::{await_regions, regions_for};
-pub(super) use unfinished::open_transactions;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{AppendError, Failed, Gateway, Pass};
 use anabranch_base::admission::Caller;
 use anabranch_base::env::blocking;
 use anabranch_core::kafka::Code;
@@ -44,15 +34,24 @@ use anabranch_core::residency::Holders;
 use anabranch_core::{Refusal, RegionName};
 use anabranch_log::store::StoreError;
 use bytes::Bytes;
+pub(super) use commit::copy_tag;
+pub(super) use frontier::frontier_of;
 use futures_util::future::BoxFuture;
+pub(crate) use holders::confine;
+pub(super) use known::{Known, current, group_names};
+pub(super) use ledger::fold;
+use ledger::{Along, Ledger};
 use parking_lot::Mutex;
+use question::{Place, Question, Reply, Request};
+pub(super) use question::{ask_group, ask_transaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
-
-use ledger::{Along, Ledger};
-use question::{Place, Question, Reply, Request};
 use slots::Slots;
+pub(super) use spread::{await_regions, regions_for};
+use tokio::time::Instant;
+pub(super) use unfinished::open_transactions;
+
+use crate::{AppendError, Failed, Gateway, Pass};
 
 /// Time that the coordinator has for one request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -157,7 +156,7 @@ impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Open<T> {
         question: &Question,
         kept: Option<Self>,
     ) -> Result<(Self, Place), Trouble> {
-        let shard = gateway.shard_of_access();
+        let shard = gateway.first_shard();
         let leadership = shard.raft().leadership().borrow().clone();
         // Many answers need no write, so an older ledger would go unnoticed.
         if !shard.speaks_for_region() {
@@ -168,7 +167,7 @@ impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Open<T> {
         let is_behind = head.as_ref().map_or(0, |head| head.epoch) < question.epoch;
         // An heir waits for everything that the sealed region has written.
         let is_unsettled = head.as_ref().is_some_and(|head| {
-            shard.state().region(|region| {
+            shard.region(|region| {
                 region.membership().heir(&head.home).is_some() && !region.is_settled(&head.home)
             })
         });
@@ -203,7 +202,7 @@ impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Open<T> {
 
     /// Refuses unless a quorum confirms that this node has led since it read the ledger.
     async fn confirm(&self, gateway: &Gateway) -> Result<(), Trouble> {
-        let raft = gateway.shard_of_access().raft();
+        let raft = gateway.first_shard().raft();
         let is_confirmed = raft.read_index(ANSWER_WITHIN).await.is_ok();
         if is_confirmed && raft.leadership().borrow().term == self.term {
             Ok(())
@@ -216,11 +215,7 @@ impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Open<T> {
 /// Returns the region of the client, if that is another one which takes appends.
 fn asking_region(gateway: &Gateway, question: &Question) -> Option<RegionName> {
     let from = question.from.parse().ok().filter(|from| from != gateway.identity().region())?;
-    gateway
-        .shard_of_access()
-        .state()
-        .region(|region| region.membership().is_active(&from))
-        .then_some(from)
+    gateway.region(|region| region.membership().is_active(&from)).then_some(from)
 }
 
 fn pass_of(gateway: &Gateway, on_behalf: &str) -> Arc<Pass> {
@@ -228,10 +223,7 @@ fn pass_of(gateway: &Gateway, on_behalf: &str) -> Arc<Pass> {
 }
 
 fn is_on_standby(gateway: &Gateway) -> bool {
-    gateway
-        .shard_of_access()
-        .state()
-        .region(|region| region.membership().is_standby(gateway.identity().region()))
+    gateway.region(|region| region.membership().is_standby(gateway.identity().region()))
 }
 
 impl Coordinator {

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::Gateway;
 use anabranch_core::Event;
 use anabranch_core::kafka::STAGED_STREAM;
 use anabranch_core::residency::Holders;
 
 use super::Trouble;
+use crate::Gateway;
 use crate::topics::batch::Batch;
 use crate::topics::record::{events_of, timed};
 
@@ -39,7 +39,7 @@ pub(super) fn read_page(
     staged: Range<u64>,
 ) -> Result<Page, Trouble> {
     let limits = &gateway.settings().limits;
-    let store = gateway.shard_of_access().state().store();
+    let store = gateway.first_shard().state().store();
     let damaged = || Trouble::Damaged(staging.to_owned());
     let mut page = Page { end: staged.end, ..Page::default() };
     let mut events = 0;

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::Gateway;
 use anabranch_core::event::category;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::transaction::{Answer, Request, Transaction};
@@ -14,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::ledger::events_in;
 use super::unfinished;
+use crate::Gateway;
 
 /// Streams of the open transactions that this node has staged batches for, by id.
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl Writers {
         let (Request::Place(_, heads), Ok(Answer::Staged(outcomes))) = (request, answer) else {
             return None;
         };
-        let log = gateway.shard_of_access().state();
+        let log = gateway.first_shard().state();
         let is_told = |stream: &str| {
             state.is_processor()
                 || log.region(|region| region.retention().topic(category(stream)).settings.compacts)

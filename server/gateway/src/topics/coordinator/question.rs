@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::{Gateway, route};
 use anabranch_base::env::blocking;
 use anabranch_core::codec::{Put, Reader};
 use anabranch_core::kafka::{
@@ -17,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ledger::{self, Head};
 use super::{ANSWER_WITHIN, Trouble, commit};
+use crate::{Gateway, route};
 
 /// Time for which a node tries to reach a coordinator before it tells its client to try again.
 const TRY_FOR: Duration = Duration::from_secs(5);
@@ -109,7 +109,7 @@ impl Question {
         let id = self.id.clone();
         let is_group = matches!(self.request, Request::Group(_));
         blocking(move || {
-            let log = gateway.shard_of_access().state();
+            let log = gateway.first_shard().state();
             let own = gateway.identity().region();
             // A commit must be finished, even if another region has begun to use the id at the same time.
             let head = if !is_group && commit::is_under_way(log, &id, own) {

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::Gateway;
 use anabranch_core::event::category;
 use anabranch_core::{Context, RegionName};
 use tokio::time::{Instant, sleep};
 
 use super::Trouble;
+use crate::Gateway;
 
 /// Longest wait, and the pause between two looks at the receipts.
 const HELD_WITHIN: Duration = Duration::from_secs(2);
@@ -16,9 +16,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Returns the other members that are known to hold a context, each with all that it holds.
 fn holders(gateway: &Gateway, context: &Context) -> Vec<(RegionName, Context)> {
-    let shard = gateway.shard_of_access();
+    let shard = gateway.first_shard();
     let mut heard = shard.heard();
-    shard.state().region(|region| {
+    shard.region(|region| {
         heard.retain(|digest| {
             region.membership().is_present(&digest.origin)
                 && region.members().contains(&digest.origin.region)
@@ -33,7 +33,7 @@ pub(in crate::topics) fn regions_for<'a>(
     gateway: &Gateway,
     streams: impl IntoIterator<Item = &'a str>,
 ) -> u32 {
-    gateway.shard_of_access().state().region(|region| {
+    gateway.region(|region| {
         let regions = |stream| region.retention().topic(category(stream)).settings.regions;
         streams.into_iter().map(regions).max().unwrap_or(1)
     })
@@ -44,7 +44,7 @@ pub(in crate::topics) async fn await_regions(gateway: &Gateway, regions: u32) ->
     if regions <= 1 {
         return true;
     }
-    let held = gateway.shard_of_access().state().frontier();
+    let held = gateway.first_shard().state().frontier();
     let deadline = Instant::now() + HELD_WITHIN;
     while holders(gateway, &held).len() + 1 < regions as usize {
         if Instant::now() >= deadline {
@@ -58,7 +58,7 @@ pub(in crate::topics) async fn await_regions(gateway: &Gateway, regions: u32) ->
 /// Waits until the homes of the compacted topics among these streams hold all that this region has written.
 /// An end offset then covers the staged batches, even if this region is away.
 pub(super) async fn await_homes(gateway: &Gateway, streams: &[String]) -> Result<(), Trouble> {
-    let log = gateway.shard_of_access().state();
+    let log = gateway.first_shard().state();
     let own = gateway.identity().region();
     let homes = || -> BTreeSet<RegionName> {
         log.region(|region| {

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::Gateway;
 use anabranch_base::env::blocking;
 use anabranch_core::kafka::transaction::Transaction;
 use anabranch_core::kafka::{Code, STAGED_PREFIX, TRANSACTION_PREFIX};
 
 use super::Trouble;
 use super::ledger::{Head, Ledger};
+use crate::Gateway;
 
 /// Returns the ids whose batches are neither committed nor aborted.
 pub(super) fn ids(gateway: &Gateway) -> BTreeSet<String> {
-    gateway.shard_of_access().state().region(|region| {
+    gateway.region(|region| {
         let streams = region.retention().deleted().copies().open();
         let id =
             |stream: &str| Some(stream.strip_prefix(STAGED_PREFIX)?.rsplit_once('/')?.0.into());
@@ -23,7 +23,7 @@ pub(super) fn ids(gateway: &Gateway) -> BTreeSet<String> {
 /// Reads the state of an id. One that is damaged can commit nothing, so it counts as unknown. Waits for the disk.
 fn read(gateway: &Gateway, id: &str) -> Result<Option<(Head, Transaction)>, Trouble> {
     let name = format!("{TRANSACTION_PREFIX}{id}");
-    let ledger = Head::of(gateway.shard_of_access().state(), &name)
+    let ledger = Head::of(gateway.first_shard().state(), &name)
         .and_then(|head| Ledger::load(gateway, &name, head));
     match ledger {
         Ok(Ledger { head, state, .. }) => Ok(head.map(|head| (head, state))),
@@ -52,7 +52,7 @@ pub(super) fn overdue(gateway: &Gateway) -> Vec<String> {
     let now_ms = gateway.clock().unix_ms();
     let is_due = |(head, state): (Head, Transaction)| {
         let own = gateway.identity().region();
-        gateway.shard_of_access().state().region(|region| {
+        gateway.region(|region| {
             let is_inherited =
                 region.membership().heir(&head.home) == Some(own) && region.is_settled(&head.home);
             is_inherited || (head.home == *own && state.is_overdue(now_ms))

@@ -111,7 +111,7 @@ impl Shard {
     fn offer(&self, asker: &Asker) -> Result<Offer, Status> {
         let purged = self.state().store().purged();
         let uncovered = if purged.is_empty() { None } else { self.uncovered(asker)? };
-        let offer = self.state().region(|region| {
+        let offer = self.region(|region| {
             Some(Offer {
                 giver: region.origin().filter(|_| region.is_member())?.clone(),
                 key: self.own_signer(region).map(|signer| signer.key()),

@@ -74,7 +74,7 @@ impl Shard {
             let Some(gossip) = gossip else { return false };
             if let Ok(answer) = question.ask(&gossip, holder, self.id(), ANSWER_WITHIN).await {
                 let Ok(life) = Origin::decode(&mut Reader::new(answer)) else { return false };
-                let counts = self.state().region(|region| {
+                let counts = self.region(|region| {
                     region.regions().contains(holder) && region.membership().is_present(&life)
                 });
                 if counts && life.region == *holder {
@@ -90,7 +90,7 @@ impl Shard {
         let wanted = [(span.origin.clone(), span.last)].into_iter().collect();
         let arrived = self.await_context(&wanted, Instant::now() + ARRIVE_WITHIN).await;
         arrived.ok().context("the events have not arrived")?;
-        let life = self.state().region(|region| region.origin().cloned());
+        let life = self.region(|region| region.origin().cloned());
         let mut answer = Vec::new();
         if self.resident(span).await?.is_none_or(|resident| resident.is_whole) {
             life.context("its log is empty")?.encode(&mut answer);

@@ -36,7 +36,7 @@ impl Shard {
                 let asker = asker.clone();
                 blocking(move || give(&state, &asker, &spans).map(|given| given.encode())).await
             }
-            Question::Roster => Ok(self.state().region(Roster::of).encode()),
+            Question::Roster => Ok(self.region(Roster::of).encode()),
             Question::Confirm(span) => self.confirm_payloads(span).await,
             Question::Incomplete(said) => self.tell_incomplete(&said),
         };

@@ -65,7 +65,7 @@ impl Shard {
             Question::Incomplete(said).ask(gossip, holder, self.id(), ANSWER_WITHIN).await?;
         let reader = &mut Reader::new(answer);
         let life = Origin::decode(reader)?;
-        let counts = self.state().region(|region| region.membership().is_present(&life));
+        let counts = self.region(|region| region.membership().is_present(&life));
         ensure!(counts && life.region == *holder, "it runs with a new incarnation");
         let mut incomplete = Incomplete::new();
         while !reader.is_empty() {
@@ -77,7 +77,7 @@ impl Shard {
     /// Answers [`Question::Incomplete`].
     pub(super) fn tell_incomplete(&self, said: &Context) -> Result<Bytes> {
         ensure!(self.state().covers(said), "its node is behind");
-        let life = self.state().region(|region| region.origin().cloned());
+        let life = self.region(|region| region.origin().cloned());
         let mut answer = Vec::new();
         life.context("its log is empty")?.encode(&mut answer);
         for (category, holders) in self.incomplete_in_any_shard()? {

@@ -33,14 +33,14 @@ impl Shard {
     /// Idle regions make no promises. They answer a record about `scope` that deletes nothing, like any event.
     pub(super) async fn await_current(&self, scope: &Scope, now_ms: u64) -> anyhow::Result<bool> {
         let not_before = Stamp::from_unix_ms(now_ms);
-        let until = self.state().region(Region::last_stamp).max(not_before);
+        let until = self.region(Region::last_stamp).max(not_before);
         let term = self.raft().leadership().borrow().term;
         let mut applied = self.state().applied();
         let mut ask_at = Some(Instant::now() + ASK_AFTER);
         let mut warn_at = Some(Instant::now() + WARN_AFTER);
         while !planted::is(Bug::SweepsByStalePolicy) {
             applied.borrow_and_update();
-            let regions = self.state().region(|region| awaited(region, until));
+            let regions = self.region(|region| awaited(region, until));
             if regions.is_empty() {
                 break;
             }

@@ -36,11 +36,11 @@ impl Shard {
         loop {
             sleep(SWEEP_EVERY).await;
             let mut known = std::mem::take(&mut cleaners);
-            if !self.raft().leadership().borrow().ready || !self.awaited_since_start().is_empty() {
+            if !self.leads() || !self.awaited_since_start().is_empty() {
                 continue;
             }
-            let origin = self.state().region(|region| region.origin().cloned());
-            for shape in self.state().region(to_clean) {
+            let origin = self.region(|region| region.origin().cloned());
+            for shape in self.region(to_clean) {
                 for stream in Vec::from_iter(shape.streams()) {
                     // A new incarnation may have other records at the same offsets.
                     let key = (stream.clone(), shape.states, origin.clone());
@@ -67,7 +67,7 @@ impl Shard {
         stream: &str,
     ) -> anyhow::Result<Option<Cleaner>> {
         let Some(now_ms) = self.trusted_unix_ms() else { return Ok(Some(cleaner)) };
-        let end = self.state().region(|region| revisions(region, stream));
+        let end = self.region(|region| revisions(region, stream));
         while end > 0 && cleaner.has_work(end, now_ms) {
             let state = Arc::clone(self.state());
             let (found, work);
