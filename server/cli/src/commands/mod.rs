@@ -7,7 +7,6 @@ mod archive;
 mod audit;
 mod backup;
 mod certs;
-mod classes;
 mod completions;
 mod confirm_clock;
 mod conflicts;
@@ -19,6 +18,7 @@ mod give_up;
 mod groups;
 mod health;
 mod help;
+mod homes;
 mod import;
 mod init;
 mod kafka;
@@ -116,7 +116,7 @@ enum Command {
     #[command(subcommand)]
     Conflicts(conflicts::Command),
     #[command(subcommand, name = "homes")]
-    Classes(classes::Command),
+    Classes(homes::Command),
     #[command(subcommand)]
     Residency(residency::Command),
     #[command(subcommand)]
@@ -249,7 +249,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Conflicts(command) => conflicts::run(command).await,
         Command::Kafka(command) => kafka::run(command).await,
-        Command::Classes(command) => classes::run(command).await,
+        Command::Classes(command) => homes::run(command).await,
         Command::Residency(command) => residency::run(command).await,
         Command::Access(command) => access::run(command).await,
         Command::Audit(args) => audit::run(args).await,
