@@ -14,6 +14,19 @@ use crate::steps::{ATTEMPT, Nodes, Planned, Progress, Steps, Task};
 use crate::verify::{self, Report};
 use crate::{holds, move_back};
 
+/// State of the returning region that an operator must change first.
+#[derive(Debug, thiserror::Error)]
+pub enum Refused {
+    #[error("{0} answers; stop its nodes, and keep their disks")]
+    Answers(String),
+    #[error("the node of the old disks is in {found}, not in {wanted}")]
+    OtherRegion { found: String, wanted: String },
+    #[error("{0} runs with empty disks; start it from its old ones")]
+    EmptyDisks(String),
+    #[error("{0} has no leader yet; start a majority of its nodes")]
+    NoLeader(String),
+}
+
 /// Removal, recovery and rebuild of one region.
 pub struct Plan<'a> {
     /// Region that is kept.
@@ -102,7 +115,7 @@ impl Plan<'_> {
             // A hold now would stop all timers until the operator has come.
             let agrees = was_rebuilt
                 && verify::through(self.kept).await.is_ok_and(|it| it.is_some_and(|it| it.holds()));
-            ensure!(agrees, "{name} answers; stop its nodes, and keep their disks");
+            ensure!(agrees, Refused::Answers(name.clone()));
             // An earlier run may have taken the rebuilt region for stopped, and was interrupted before its refusal.
             holds::release(self.member, name).await?;
             return Ok(false);
@@ -118,19 +131,12 @@ impl Plan<'_> {
             self.old.status().await.with_context(|| format!("start {name} from its disks"))?;
         ensure!(
             there.region == *name,
-            "the node of the old disks is in {}, not in {name}",
-            there.region
+            Refused::OtherRegion { found: there.region, wanted: name.clone() }
         );
         let is_awaited = whole_status(self.kept.statuses().await?).timer_holds.contains(name);
         let has_events = there.position > 0;
-        ensure!(
-            has_events || !is_awaited,
-            "{name} runs with empty disks; start it from its old ones"
-        );
-        ensure!(
-            !has_events || there.leader != 0,
-            "{name} has no leader yet; start a majority of its nodes"
-        );
+        ensure!(has_events || !is_awaited, Refused::EmptyDisks(name.clone()));
+        ensure!(!has_events || there.leader != 0, Refused::NoLeader(name.clone()));
         Ok(has_events)
     }
 

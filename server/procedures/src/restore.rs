@@ -60,6 +60,31 @@ impl Order {
     }
 }
 
+/// Reason why a restore does not go on.
+#[derive(Debug, thiserror::Error)]
+pub enum Refused {
+    #[error(
+        "timers wait in the backup, and lost events may have cancelled some of them. Run the command again with \
+         --hold-timers if you may import those events or this is a rehearsal, or with --fire-timers to let the timers \
+         fire. The log is not copied again (docs/develop/timers.md#hold-timers)"
+    )]
+    TimersWait,
+    #[error("the events of the backup begin later, at {}", utc(*.first_ms))]
+    BeginsLater { first_ms: u64 },
+    #[error(
+        "nothing was restored, because {payloads}. Restore a holder instead, or pass --lose-payloads \
+         (docs/manage-data/data-residency.md)"
+    )]
+    LacksPayloads { payloads: String },
+    #[error(
+        "nothing was restored: the events from {} on have timestamps in the future, because a clock was ahead, \
+         so they may have been appended before {}. Omit --until to keep them all, or pass `--until {}` to leave \
+         them all out",
+        utc(*.first_ms), utc(*.until_ms), utc(*.first_ms - 1)
+    )]
+    Postdated { first_ms: u64, until_ms: u64 },
+}
+
 /// Step of a restore.
 #[derive(Debug)]
 pub enum Step<'a> {
@@ -100,12 +125,7 @@ pub async fn run(
         tell(Step::Keys(count));
     }
     // Only the whole backup shows this, and it may have taken hours. So the log stays.
-    ensure!(
-        !after.lacks_choice,
-        "timers wait in the backup, and lost events may have cancelled some of them. Run the command again with \
-         --hold-timers if you may import those events or this is a rehearsal, or with --fire-timers to let the timers \
-         fire. The log is not copied again (docs/develop/timers.md#hold-timers)"
-    );
+    ensure!(!after.lacks_choice, Refused::TimersWait);
     Ok(())
 }
 
@@ -141,19 +161,11 @@ async fn restore_log(
     };
     let Filled { newest, left_out } = restore.fill(&backups, until_ms, note).await?;
     if let Some(first) = left_out {
-        ensure!(
-            newest > Stamp::ZERO,
-            "the events of the backup begin later, at {}",
-            utc(first.unix_ms())
-        );
+        ensure!(newest > Stamp::ZERO, Refused::BeginsLater { first_ms: first.unix_ms() });
         check_dated(first, until_ms, clock.unix_ms())?;
     }
     if let Some(payloads) = needed.payloads().filter(|_| *scope == Scope::Installation) {
-        ensure!(
-            order.lose_payloads,
-            "nothing was restored, because {payloads}. Restore a holder instead, or pass --lose-payloads \
-             (docs/manage-data/data-residency.md)"
-        );
+        ensure!(order.lose_payloads, Refused::LacksPayloads { payloads });
         tell(Step::LacksPayloads(&payloads));
     }
     let refused =
@@ -224,12 +236,7 @@ fn check_dated(first_left_out: Stamp, until_ms: u64, now_ms: u64) -> Result<()> 
     let future_ms = now_ms + SKEW_MS;
     ensure!(
         first_ms <= future_ms || until_ms >= future_ms,
-        "nothing was restored: the events from {} on have timestamps in the future, because a clock was ahead, \
-         so they may have been appended before {}. Omit --until to keep them all, or pass `--until {}` to leave \
-         them all out",
-        utc(first_ms),
-        utc(until_ms),
-        utc(first_ms - 1)
+        Refused::Postdated { first_ms, until_ms }
     );
     Ok(())
 }

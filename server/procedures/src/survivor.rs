@@ -1,5 +1,6 @@
 //! Continues a region from one surviving node (docs/adr/0036-lost-majority.md).
 
+use anabranch_core::RegionName;
 use anabranch_server::config::ValidConfig;
 use anabranch_server::node::{Environment, LogEnd, Scope, Survivor, TimerChoice};
 use anabranch_server::shard::named_categories;
@@ -7,6 +8,21 @@ use anyhow::{Context, Result, ensure};
 
 use crate::complete;
 use crate::region::Region;
+
+/// Reason why the node's log is left as it is.
+#[derive(Debug, thiserror::Error)]
+pub enum Refused {
+    #[error(
+        "nodes {nodes:?} still run and hold a log. If they are a majority, nothing needs to be recovered; \
+         otherwise stop them first (docs/runbooks/lost-majority.md)"
+    )]
+    StillRunning { nodes: Vec<u64> },
+    #[error(
+        "nothing was recovered, because {region} may lack resident payloads of {categories}. Recover a holder that has them, \
+         or pass --lose-payloads (docs/manage-data/data-residency.md)"
+    )]
+    LacksPayloads { region: RegionName, categories: String },
+}
 
 /// The operator's choices for a recovery.
 #[derive(Debug, Clone, Copy)]
@@ -39,20 +55,14 @@ pub async fn run(
     let survivor = Survivor::open(config, environment).await?;
     survivor.ends().enumerate().for_each(|(shard, end)| tell(shard, end));
     let running = region.running_with_a_log().await;
-    ensure!(
-        running.is_empty(),
-        "nodes {running:?} still run and hold a log. If they are a majority, nothing needs to be recovered; \
-         otherwise stop them first (docs/runbooks/lost-majority.md)"
-    );
+    ensure!(running.is_empty(), Refused::StillRunning { nodes: running });
     if order.scope == Scope::Installation && !order.lose_payloads {
         let withheld = survivor
             .withheld()
             .context("cannot tell if payloads are missing; --lose-payloads skips this check")?;
         ensure!(
             withheld.is_empty(),
-            "nothing was recovered, because {name} may lack resident payloads of {}. Recover a holder that has them, \
-             or pass --lose-payloads (docs/manage-data/data-residency.md)",
-            named_categories(&withheld)
+            Refused::LacksPayloads { region: name, categories: named_categories(&withheld) }
         );
     }
     complete::forget(&*disk)?;
