@@ -1,5 +1,6 @@
 //! `anabranch access`.
 
+use anabranch_client::wire::ListAccessResponse;
 use std::num::NonZeroU64;
 
 use anabranch_client::Client;
@@ -248,7 +249,10 @@ fn amount(text: &str) -> Result<NonZeroU64, WrongUsage> {
 }
 
 async fn settings(client: &Client) -> Result<Vec<Change>> {
-    let listed = client.list_access().await.map_err(explain)?;
+    settings_in(client.list_access().await.map_err(explain)?)
+}
+
+fn settings_in(listed: ListAccessResponse) -> Result<Vec<Change>> {
     if !listed.enabled {
         eprintln!("warning: access control is off at this node, so every caller may do everything");
     }
@@ -265,8 +269,10 @@ async fn change(Changing { regions, connect }: &Changing, changes: Vec<Change>) 
 /// Returns the settings, and those that were removed. Removing one again waits until all regions know of it.
 async fn ever_set(connect: &Changing) -> Result<Vec<Change>> {
     let client = connect.connect.client().await?;
-    let mut all = settings(&client).await?;
-    for last in client.list_access_changes().await.map_err(explain)?.changes {
+    let mut listed = client.list_access_changes().await.map_err(explain)?;
+    let changes = std::mem::take(&mut listed.changes);
+    let mut all = settings_in(listed)?;
+    for last in changes {
         let change = last.setting.map(Change::try_from).transpose()?;
         all.extend(change.filter(|change| change.removed));
     }
