@@ -285,9 +285,9 @@ fn a_region_that_joins_takes_the_format_of_the_members() {
 fn a_parked_region_counts_and_a_sealed_one_does_not() {
     let mut trial = Trial::start(1, &[], |at| if at == FAR { OLD } else { NEW });
     trial.cluster.kill(FAR);
-    trial.change_far(Goal::Park(Default::default()));
+    trial.change_far(Goal::Suspend(Default::default()));
     trial.refuses(FIRST, Call::Finalize, &format!("region {} does not answer", region_name(FAR.0)));
-    trial.change_far(Goal::Seal(Default::default()));
+    trial.change_far(Goal::Remove(Default::default()));
     trial.call(FIRST, Call::Finalize).unwrap();
     trial.call(NodeAt(1, 0), Call::append(LATE, "Written", "{}")).unwrap();
 }

@@ -44,15 +44,15 @@ const ALIVE_WITHIN: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
     /// The global order continues without the region.
-    Park(Terms),
-    /// A parked region is a member again.
-    Return,
+    Suspend(Terms),
+    /// A suspended region is a member again.
+    Resume,
     /// A new region with these gossip addresses catches up, and becomes a member.
     Join(Vec<String>),
     /// A lost region is given up. This region takes over its homes.
-    Seal(Terms),
+    Remove(Terms),
     /// A region runs with a new log. Its old one is sealed, and the new one joins.
-    Renew(Terms),
+    Rebuild(Terms),
     /// The region accepts no appends. This region gets its homes and rights.
     StandBy,
     /// The region accepts appends again.
@@ -124,11 +124,11 @@ pub async fn change(
     let changes = || shard.region(|state| state.membership().change());
     let before = changes();
     match goal {
-        Goal::Park(terms) => procedure.park(terms).await,
-        Goal::Return => procedure.let_return().await,
+        Goal::Suspend(terms) => procedure.suspend(terms).await,
+        Goal::Resume => procedure.resume().await,
         Goal::Join(addresses) => procedure.join(addresses).await,
-        Goal::Seal(terms) => procedure.seal(terms).await,
-        Goal::Renew(terms) => procedure.renew(terms).await,
+        Goal::Remove(terms) => procedure.remove(terms).await,
+        Goal::Rebuild(terms) => procedure.rebuild(terms).await,
         Goal::StandBy => procedure.stand_by().await.map(drop),
         Goal::Promote => procedure.promote(region).await,
         Goal::SwitchOver => procedure.switch_over().await,

@@ -52,7 +52,7 @@ use self::append::AppendError;
 use self::collect::collect;
 use self::idle::next_refused;
 use self::may_write::Aside;
-pub use self::may_write::changes_class;
+pub use self::may_write::changes_home;
 use self::turns::{Fact, Look, ON_THEIR_WAY, Turn, Turns, may_promise};
 use self::upgrade::Upgrade;
 use self::votes::Votes;
@@ -485,7 +485,7 @@ impl Reign {
         }
         let (mut submissions, replies): (Vec<_>, Vec<_>) =
             jobs.into_iter().map(Job::take_up).unzip();
-        if submissions.iter().any(|(submission, _)| changes_class(submission)) {
+        if submissions.iter().any(|(submission, _)| changes_home(submission)) {
             self.sequencer.set_silent(lead.silent(Instant::now() < self.sessions_open));
         }
         let floor = lead.state.siblings().newest();

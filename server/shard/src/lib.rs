@@ -62,7 +62,7 @@ pub use lead::append::{AppendError, Appended};
 pub use lead::rules::{GroupStep, GroupSteps, converge_rules, group_place};
 pub use lead::wishes::Ballot;
 use lead::wishes::Wishes;
-pub use lead::{SESSIONS_OPEN_WITHIN, changes_class};
+pub use lead::{SESSIONS_OPEN_WITHIN, changes_home};
 pub use memory::ShardMemory;
 pub use open::OpenError;
 use parking_lot::Mutex;

@@ -204,7 +204,7 @@ async fn rights_under_a_default_home_are_taken_over_after_the_move_that_the_refu
     world.converged(3, SOON).await;
     world.cut_off(US);
     world.until_hears(ASIA, US, false).await;
-    let remove = || Goal::Seal(Terms { take_rights: true, ..Terms::default() });
+    let remove = || Goal::Remove(Terms { take_rights: true, ..Terms::default() });
     let refused = change(&world, ASIA, US, remove(), SOON).await.unwrap_err().to_string();
     assert!(refused.contains("`anabranch homes move '*' asia`"), "{refused}");
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::SOON;
 use super::world::World;
 
-const PARK: Goal = Goal::Park(Terms {
+const PARK: Goal = Goal::Suspend(Terms {
     deciders: Deciders::Majority,
     why: String::new(),
     take_rights: false,
@@ -64,7 +64,7 @@ async fn the_order_continues_without_a_parked_region_and_has_all_its_events_afte
     let again = change(&world, 2, 1, PARK, SOON).await;
     assert_eq!(again, Ok(Changed { change: 1, was_so: true }));
     world.until_hears(2, 1, false).await;
-    let silent = change(&world, 2, 1, Goal::Return, SOON).await;
+    let silent = change(&world, 2, 1, Goal::Resume, SOON).await;
     assert_eq!(silent, Err(ChangeError::Silent { region: world.name(1) }));
 
     // Europe hears that it is parked, and goes on writing. The others do not take that yet.
@@ -86,7 +86,7 @@ async fn the_order_continues_without_a_parked_region_and_has_all_its_events_afte
     // Its own global order waits for its return.
     waits_for_europe(&world, 1).await;
 
-    change(&world, 2, 1, Goal::Return, SOON).await.expect("all can talk");
+    change(&world, 2, 1, Goal::Resume, SOON).await.expect("all can talk");
     let all = world.settled(&[0, 1, 2], SOON).await;
     assert!(all >= without + 4 + 5, "its 9 events are in the order: {all} after {without}");
     world.append(1, "a-1", "as before").await;

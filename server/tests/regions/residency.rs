@@ -155,7 +155,7 @@ async fn payloads_come_from_a_third_holder_and_a_seal_gives_up_only_those_that_n
         world.until_waits_for_eu(holder).await;
         world.until_hears(ASIA, holder, true).await;
     }
-    change(&world, ASIA, EU, Goal::Seal(Terms::default()), LONG).await.expect("it gets through");
+    change(&world, ASIA, EU, Goal::Remove(Terms::default()), LONG).await.expect("it gets through");
     world.settled(&[ASIA, CH, FR], LONG).await;
     for holder in [CH, FR] {
         assert_eq!(world.payloads(holder), [true, true, true, false]);

@@ -60,7 +60,7 @@ async fn renew(world: &World, region: usize) {
         assert!(Instant::now() < deadline, "the new log is not reported");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    change(world, 2, region, Goal::Renew(Terms::default()), SOON).await.unwrap();
+    change(world, 2, region, Goal::Rebuild(Terms::default()), SOON).await.unwrap();
     world.shard(region).append(submission("a-1", "again"), 3, SOON).await.unwrap();
     world.settled(&[0, 1, 2], SOON).await;
     assert_eq!(world.shard(region).trouble(), None);
@@ -131,7 +131,7 @@ async fn rebuilt_regions_are_renewed_one_after_the_other() {
     world.append(0, "a-1", "before").await;
     world.append(1, "a-1", "before").await;
     world.converged(2, SOON).await;
-    let healthy = change(&world, 2, 0, Goal::Renew(Terms::default()), Duration::ZERO).await;
+    let healthy = change(&world, 2, 0, Goal::Rebuild(Terms::default()), Duration::ZERO).await;
     assert!(healthy.unwrap_err().to_string().contains("asia has not begun a new incarnation"));
     for region in [0, 1] {
         world.set_back(region, &MemoryDisk::new(0)).await;

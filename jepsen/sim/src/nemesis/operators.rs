@@ -33,14 +33,14 @@ fn first_goal(cluster: &Cluster, kind: Kind, region: usize) -> Goal {
         has_chosen_timers: true,
     };
     match kind {
-        Kind::RenewedRegion => Goal::Renew(terms),
+        Kind::RenewedRegion => Goal::Rebuild(terms),
         Kind::JoinedRegion => Goal::Join(cluster.gossip_of(region)),
-        Kind::SealedRegion => Goal::Seal(terms),
+        Kind::SealedRegion => Goal::Remove(terms),
         Kind::StandbyRegion => Goal::SwitchOver,
         Kind::LeftRegion => {
             Goal::Leave(Terms { lose_payloads: true, has_chosen_timers: true, ..Terms::default() })
         }
-        _ => Goal::Park(terms),
+        _ => Goal::Suspend(terms),
     }
 }
 
@@ -55,8 +55,10 @@ impl Nemesis {
     ) {
         let goal = self.last_goal(cluster, kind, region);
         // A region that answers is not given up. The operator is told to stop it.
-        if matches!(goal, Goal::Seal(_) | Goal::Park(Terms { deciders: Deciders::Alone(_), .. }))
-            && !is_so(cluster, by, region, &goal)
+        if matches!(
+            goal,
+            Goal::Remove(_) | Goal::Suspend(Terms { deciders: Deciders::Alone(_), .. })
+        ) && !is_so(cluster, by, region, &goal)
         {
             self.switch_off(cluster, region);
         }
@@ -129,7 +131,7 @@ impl Nemesis {
 
     fn last_goal(&self, cluster: &Cluster, kind: Kind, region: usize) -> Goal {
         match kind {
-            Kind::ParkedRegion if !self.given_up().contains(&region) => Goal::Return,
+            Kind::ParkedRegion if !self.given_up().contains(&region) => Goal::Resume,
             Kind::StandbyRegion => Goal::Promote,
             _ => first_goal(cluster, kind, region),
         }
@@ -158,11 +160,11 @@ fn is_so(cluster: &Cluster, by: usize, region: usize, goal: &Goal) -> bool {
     let was_learner = cluster.shape().guests.contains(&region);
     let region = name_of(region);
     let has_part = |members: &Members| match goal {
-        Goal::Park(_) => members.status(&region) == Some(Status::Parked),
-        Goal::Seal(_) | Goal::Leave(_) => members.status(&region) == Some(Status::Sealed),
-        Goal::Renew(_) => (was_learner || members.was_renewed(&region)) && members.has(&region),
+        Goal::Suspend(_) => members.status(&region) == Some(Status::Parked),
+        Goal::Remove(_) | Goal::Leave(_) => members.status(&region) == Some(Status::Sealed),
+        Goal::Rebuild(_) => (was_learner || members.was_renewed(&region)) && members.has(&region),
         Goal::StandBy | Goal::SwitchOver => members.is_standby(&region),
-        Goal::Return | Goal::Join(_) | Goal::Promote => members.is_active(&region),
+        Goal::Resume | Goal::Join(_) | Goal::Promote => members.is_active(&region),
         Goal::Sign | Goal::Lift(_) => unreachable!("no fault asks for {goal:?}"),
     };
     let Some(leader) = leader_of(cluster, by) else { return false };

@@ -105,7 +105,7 @@ impl Trial {
             life.is_some_and(|life| life.incarnation.is_of_guest())
                 && shard.state().region(|region| region.is_member())
         };
-        self.ask(Goal::Renew(Terms { lose_payloads: true, ..Terms::default() }));
+        self.ask(Goal::Rebuild(Terms { lose_payloads: true, ..Terms::default() }));
         self.until("the renewal", |trial| nodes.iter().all(|at| trial.shows(*at, is_new)));
         self.restart(&nodes);
         self.append_some(nodes[0]);
@@ -199,7 +199,7 @@ fn a_region_that_cannot_read_up_to_its_seal_stops_writing() {
         let (mut trial, _) = Trial::purging(seed);
         trial.set_isolated(true);
         trial.append_some(trial.nodes[0]);
-        trial.ask(Goal::Seal(Terms::default()));
+        trial.ask(Goal::Remove(Terms::default()));
         trial.purge_after_writes(OTHERS[0]);
         trial.set_isolated(false);
         trial.assert_keeps_its_log();

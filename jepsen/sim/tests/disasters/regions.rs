@@ -26,7 +26,7 @@ impl Trial {
         self.cluster.restart(at);
         self.wait(4 * ELECTION);
         let terms = Terms { lose_payloads: true, ..Terms::default() };
-        let goal = (region_name(0).parse().unwrap(), Goal::Renew(terms));
+        let goal = (region_name(0).parse().unwrap(), Goal::Rebuild(terms));
         self.cluster.seat(OTHERS[0]).regions.send_replace([goal].into());
         let is_renewed = (0..10).any(|_| {
             self.wait(ELECTION);
@@ -107,7 +107,7 @@ fn a_removal_that_waits_for_compacted_events_of_the_lost_region_says_so() {
             trial.cluster.seat(at).regions.send_replace([].into());
             trial.cluster.journal().text().split_off(before)
         };
-        let remove = || Goal::Seal(Terms::default());
+        let remove = || Goal::Remove(Terms::default());
 
         let said = ask(relay, remove());
         assert!(said.contains("events of r1 have not reached r2"), "{said}");
@@ -131,7 +131,7 @@ fn a_lost_region_does_not_answer_because_a_neighbour_repeats_its_last_word() {
         let lost = trial.nodes[0];
         let [successor, _] = OTHERS;
         trial.append_some(lost);
-        let remove = || [(region_name(0).parse().unwrap(), Goal::Seal(Terms::default()))].into();
+        let remove = || [(region_name(0).parse().unwrap(), Goal::Remove(Terms::default()))].into();
         trial.cluster.seat(successor).regions.send_replace(remove());
         trial.wait(PATIENCE);
         let said = trial.cluster.journal().text();

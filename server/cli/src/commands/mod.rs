@@ -115,8 +115,8 @@ enum Command {
     Aggregate(aggregate::Command),
     #[command(subcommand)]
     Conflicts(conflicts::Command),
-    #[command(subcommand, name = "homes")]
-    Classes(homes::Command),
+    #[command(subcommand)]
+    Homes(homes::Command),
     #[command(subcommand)]
     Residency(residency::Command),
     #[command(subcommand)]
@@ -249,7 +249,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Conflicts(command) => conflicts::run(command).await,
         Command::Kafka(command) => kafka::run(command).await,
-        Command::Classes(command) => homes::run(command).await,
+        Command::Homes(command) => homes::run(command).await,
         Command::Residency(command) => residency::run(command).await,
         Command::Access(command) => access::run(command).await,
         Command::Audit(args) => audit::run(args).await,

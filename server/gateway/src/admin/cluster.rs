@@ -310,10 +310,10 @@ fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
             return Err(invalid("gossip", "must list host:port of the new region's nodes"));
         }
         Wanted::Join => Goal::Join(gossip),
-        Wanted::Park => Goal::Park(terms),
-        Wanted::Return => Goal::Return,
-        Wanted::Seal => Goal::Seal(terms),
-        Wanted::Renew => Goal::Renew(terms),
+        Wanted::Park => Goal::Suspend(terms),
+        Wanted::Return => Goal::Resume,
+        Wanted::Seal => Goal::Remove(terms),
+        Wanted::Renew => Goal::Rebuild(terms),
         Wanted::StandBy => Goal::StandBy,
         Wanted::Promote => Goal::Promote,
         Wanted::Sign => Goal::Sign,

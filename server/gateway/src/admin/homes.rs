@@ -144,13 +144,13 @@ impl Admin {
         let mut all = pages.next().unwrap_or_default();
         for (shard, page) in (1..).zip(pages) {
             // Its page may end earlier, if it has a category that the first shard lacks.
-            let reached = |class: &&mut v1::HomedCategory| {
-                page.next.is_empty() || class.category <= page.next
+            let reached = |homed: &&mut v1::HomedCategory| {
+                page.next.is_empty() || homed.category <= page.next
             };
-            for class in all.categories.iter_mut().filter(reached) {
+            for homed in all.categories.iter_mut().filter(reached) {
                 add_copy(
-                    class,
-                    page.categories.iter().find(|copy| copy.category == class.category),
+                    homed,
+                    page.categories.iter().find(|copy| copy.category == homed.category),
                     shard,
                 );
             }
@@ -181,7 +181,7 @@ impl Admin {
         let mut all = pages.next().unwrap_or_default();
         let mut has_more = !all.next.is_empty();
         for (shard, page) in (1..).zip(pages) {
-            all.class.iter_mut().for_each(|class| add_copy(class, page.class.as_ref(), shard));
+            all.class.iter_mut().for_each(|homed| add_copy(homed, page.class.as_ref(), shard));
             unite(&mut all.behind, &page.behind);
             all.streams.extend(page.streams);
             has_more |= !page.next.is_empty() || all.streams.len() > limit;
@@ -205,12 +205,12 @@ fn check_together(homes: &Homes, category: &str) -> Result<(), Status> {
     Err(refusal_status(Refusal::Class(apart)))
 }
 
-/// Adds what the copy of a class in another shard waits for. A shard with another home is itself waited for.
-fn add_copy(class: &mut v1::HomedCategory, copy: Option<&v1::HomedCategory>, shard: u16) {
-    let home = |class: &v1::HomedCategory| class.home.as_ref().map(|home| home.region.clone());
-    match copy.filter(|copy| copy.category == class.category && home(copy) == home(class)) {
-        Some(copy) => unite(&mut class.waits_for, &copy.waits_for),
-        None => class.waits_for.push(format!("shard {shard}")),
+/// Adds what the copy of a home in another shard waits for. A shard with another home is itself waited for.
+fn add_copy(homed: &mut v1::HomedCategory, copy: Option<&v1::HomedCategory>, shard: u16) {
+    let home = |homed: &v1::HomedCategory| homed.home.as_ref().map(|home| home.region.clone());
+    match copy.filter(|copy| copy.category == homed.category && home(copy) == home(homed)) {
+        Some(copy) => unite(&mut homed.waits_for, &copy.waits_for),
+        None => homed.waits_for.push(format!("shard {shard}")),
     }
 }
 

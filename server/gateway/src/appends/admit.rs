@@ -25,7 +25,7 @@ use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp
 use anabranch_proto::convert::TRACEPARENT;
 use anabranch_raft::Passage;
 use anabranch_shard as shard;
-use anabranch_shard::{Shard, changes_class};
+use anabranch_shard::{Shard, changes_home};
 use anabranch_views::read::Target;
 use tokio::time::{Instant, sleep};
 
@@ -293,7 +293,7 @@ impl Appends {
             let is_homed = has_home(shard, &append);
             let may_carry = hops < HOPS_MAX && !call.stays_in_region;
             let has_more_to_try =
-                (may_carry && is_homed) || may_ask(&append) || changes_class(&append.submission);
+                (may_carry && is_homed) || may_ask(&append) || changes_home(&append.submission);
             let spare = has_more_to_try.then(|| SpareAppend::of(&mut append));
             let fence = match hops {
                 0 => Fence::default(),

@@ -9,7 +9,7 @@ use anabranch_shard::{ask_founders, caution};
 use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
 
 impl Procedure<'_> {
-    pub(super) async fn renew(&self, terms: &Terms) -> Result<(), ChangeError> {
+    pub(super) async fn rebuild(&self, terms: &Terms) -> Result<(), ChangeError> {
         // Before the wait, whose remedy would empty the only disks with the other branch.
         self.check_branches().await?;
         self.lift_fork_hold();

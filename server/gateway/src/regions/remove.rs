@@ -16,7 +16,7 @@ const LEAVE_INSTEAD: &str = "and force-removing it could lose events; `anabranch
                              nothing. If it is broken, stop its nodes first";
 
 impl Procedure<'_> {
-    pub(super) async fn seal(&self, terms: &Terms) -> Result<(), ChangeError> {
+    pub(super) async fn remove(&self, terms: &Terms) -> Result<(), ChangeError> {
         let before = self.look(|state, _| self.status(state))?;
         if matches!(before, Status::Member | Status::Parked) {
             self.unless_alive(|| async {

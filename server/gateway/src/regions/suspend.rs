@@ -1,4 +1,4 @@
-//! Parks a region, and lets it return.
+//! Suspends a region, and resumes it.
 
 use anabranch_core::Origin;
 use anabranch_core::atlas::members::{Change, Status};
@@ -7,7 +7,7 @@ use anabranch_core::region::Region;
 use super::{ChangeError, Deciders, Links, Procedure, Terms, obstacle};
 
 impl Procedure<'_> {
-    pub(super) async fn park(&self, terms: &Terms) -> Result<(), ChangeError> {
+    pub(super) async fn suspend(&self, terms: &Terms) -> Result<(), ChangeError> {
         let Terms { deciders, why, .. } = terms;
         let wish = |state: &Region, _: &Links| match self.status(state)? {
             Status::Parked => Ok(None),
@@ -27,7 +27,7 @@ impl Procedure<'_> {
         .await
     }
 
-    pub(super) async fn let_return(&self) -> Result<(), ChangeError> {
+    pub(super) async fn resume(&self) -> Result<(), ChangeError> {
         let wish = |state: &Region, links: &Links| match self.status(state)? {
             Status::Member => Ok(None),
             Status::Parked => self.readmission(state, links).map(Some),

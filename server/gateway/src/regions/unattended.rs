@@ -71,7 +71,7 @@ impl Watch {
         if let Some((region, _)) = self.waits.iter().find(|(_, since)| now - **since >= after) {
             return Some((
                 region.clone(),
-                Goal::Park(Terms { why: WHY.to_owned(), ..Terms::default() }),
+                Goal::Suspend(Terms { why: WHY.to_owned(), ..Terms::default() }),
             ));
         }
         let members = state.membership();
@@ -81,6 +81,6 @@ impl Watch {
                     .to_member(state, region)
                     .is_some_and(|link| link.connected && link.holds.covers(&held))
         };
-        members.with(Status::Parked).find(is_back).map(|region| (region.clone(), Goal::Return))
+        members.with(Status::Parked).find(is_back).map(|region| (region.clone(), Goal::Resume))
     }
 }

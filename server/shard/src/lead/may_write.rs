@@ -24,7 +24,7 @@ pub(super) enum Aside {
 }
 
 /// Returns true if a submission changes the home of a category or a stream.
-pub fn changes_class(submission: &Submission) -> bool {
+pub fn changes_home(submission: &Submission) -> bool {
     submission.request.events.iter().any(|event| is_of_classes(&event.stream))
 }
 

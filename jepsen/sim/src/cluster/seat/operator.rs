@@ -151,5 +151,5 @@ impl Seat {
 /// Returns true if the node's imports wait for payloads of a region that the operator wants to force-remove.
 fn awaits_lost_holder(node: &Node, goals: &BTreeMap<RegionName, Goal>) -> bool {
     let mut awaited = node.shards().values().flat_map(Shard::awaited_holders);
-    awaited.any(|holder| matches!(goals.get(&holder), Some(Goal::Seal(_))))
+    awaited.any(|holder| matches!(goals.get(&holder), Some(Goal::Remove(_))))
 }
