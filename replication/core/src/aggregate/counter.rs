@@ -1,5 +1,6 @@
 //! Counters that can be set and cleared.
 
+use super::steps;
 use std::collections::BTreeMap;
 
 use super::best::{Best, Better};
@@ -20,8 +21,8 @@ const PARTS_MIN: usize = 32;
 /// that, a region without it may clear the counter, or accept the same request again.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Counter {
-    /// Sum of the increments that every region holds. Every later clear has seen them all.
-    settled: Number,
+    /// Sum of all increments that are not cleared. Every later clear has seen those that are not among the `parts`.
+    sum: Number,
     /// Increments that not every region is known to hold. If a region accepts a request although it
     /// holds one with the same identity, it had forgotten the first. Then both count. So the key is
     /// the mark and a number: how many parts with this mark came before.
@@ -42,10 +43,10 @@ struct Part {
     cleared: bool,
 }
 
-impl Part {
-    fn added_to(&self, sum: Number) -> Number {
-        if self.cleared { sum } else { sum.plus(&self.amount) }
-    }
+/// Returns the sum of the parts that are not cleared.
+fn sum_of(parts: &BTreeMap<(Mark, u32), Part>) -> Number {
+    let counted = parts.values().inspect(|_| steps::count()).filter(|part| !part.cleared);
+    counted.fold(Number::ZERO, |sum, part| sum.plus(&part.amount))
 }
 
 impl Counter {
@@ -62,10 +63,14 @@ impl Counter {
             Some((_, part)) => {
                 part.tags.push(tag);
                 if first < part.first {
+                    if !part.cleared {
+                        self.sum = self.sum.plus(&amount).plus(&-part.amount.clone());
+                    }
                     (part.first, part.amount) = (first, amount);
                 }
             }
             None => {
+                self.sum = self.sum.plus(&amount);
                 let part = Part { tags: vec![tag], first, amount, cleared: false };
                 self.parts.insert((place.mark, number), part);
             }
@@ -79,7 +84,7 @@ impl Counter {
     /// Replaces what the setting region held.
     pub(super) fn set(&mut self, to: Value, place: &Place<'_>, stable: &Context) {
         self.clear_increments(place);
-        self.base.get_or_insert_default().offer(Better::Later, to, place, stable);
+        self.base.get_or_insert_default().offer(to, place, stable);
     }
 
     /// Removes what the clearing region held.
@@ -89,26 +94,19 @@ impl Counter {
     }
 
     fn clear_increments(&mut self, place: &Place<'_>) {
-        self.settled = Number::ZERO;
         for part in self.parts.values_mut() {
             part.cleared |= part.tags.iter().any(|tag| place.held(tag));
         }
+        self.sum = sum_of(&self.parts);
     }
 
-    /// Adds the parts that every region holds to the settled sum, and drops them.
+    /// Drops the parts that every region holds.
     pub(super) fn settle(&mut self, stable: &Context) {
         self.base.take_if(|base| {
             base.settle(stable);
             base.is_blank()
         });
-        let settled = &mut self.settled;
-        self.parts.retain(|_, part| {
-            let is_stable = part.tags.iter().any(|tag| is_stable(tag, stable));
-            if is_stable {
-                *settled = part.added_to(std::mem::take(settled));
-            }
-            !is_stable
-        });
+        self.parts.retain(|_, part| !part.tags.iter().any(|tag| is_stable(tag, stable)));
         if self.parts.is_empty() {
             // An emptied tree keeps its root, which is large.
             self.parts = BTreeMap::new();
@@ -116,15 +114,14 @@ impl Counter {
     }
 
     pub(super) fn total(&self) -> Number {
-        let start = match self.base.as_ref().and_then(|base| base.value()) {
-            Some(Value::Number(base)) => self.settled.clone().plus(base),
-            _ => self.settled.clone(),
-        };
-        self.parts.values().fold(start, |sum, part| part.added_to(sum))
+        match self.base.as_ref().and_then(|base| base.value()) {
+            Some(Value::Number(base)) => self.sum.plus(base),
+            _ => self.sum.clone(),
+        }
     }
     /// Returns true if the counter is as if it had never been written.
     pub(super) fn is_blank(&self) -> bool {
-        self.settled == Number::ZERO && self.parts.is_empty() && self.base.is_none()
+        self.sum == Number::ZERO && self.parts.is_empty() && self.base.is_none()
     }
     /// Returns the number of records that [`settle`](Self::settle) searches.
     pub(super) fn records(&self) -> usize {
@@ -133,12 +130,13 @@ impl Counter {
     pub(super) fn memory(&self) -> usize {
         let heap = self.parts.values().map(|part| memory::tags(&part.tags) + part.amount.bytes());
         let base = self.base.as_ref().map_or(0, |base| size_of::<Best>() + base.memory());
-        let heap = base + self.settled.bytes() + heap.sum::<usize>();
+        let heap = base + self.sum.bytes() + heap.sum::<usize>();
         memory::tree::<(Mark, u32), Part>(self.parts.len()) + heap
     }
 
     pub(super) fn encode(&self, out: &mut Writer) {
-        self.settled.encode(&mut out.bytes);
+        // The stored sum is that of the stable increments.
+        self.sum.plus(&-sum_of(&self.parts)).encode(&mut out.bytes);
         out.bytes.put_varint(self.parts.len() as u64);
         for ((mark, number), part) in &self.parts {
             mark.encode(&mut out.bytes);
@@ -165,6 +163,6 @@ impl Counter {
         }
         let is_set = from.reader.byte("presence of a base")? != 0;
         let base = is_set.then(|| Best::decode(Better::Later, from).map(Box::new)).transpose()?;
-        Ok(Self { settled, parts, look_at: 2 * count, base })
+        Ok(Self { sum: settled.plus(&sum_of(&parts)), parts, look_at: 2 * count, base })
     }
 }

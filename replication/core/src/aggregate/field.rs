@@ -42,7 +42,7 @@ impl Field {
         match kind {
             Kind::GCounter | Kind::PnCounter => Self::Counter(Counter::default()),
             Kind::BoundedCounter => Self::Bounded(Box::default()),
-            Kind::Max | Kind::Min | Kind::LwwRegister => Self::Best(Best::default()),
+            Kind::Max | Kind::Min | Kind::LwwRegister => Self::Best(Best::new(kind.better())),
             Kind::MvRegister | Kind::GSet | Kind::OrSet | Kind::Flag => Self::Set(Set::default()),
             Kind::List => Self::List(Box::default()),
             Kind::Document => Self::Document(Box::default()),
@@ -75,7 +75,7 @@ impl Field {
             (Self::Document(document), Action::Clear) => document.patch(Value::Null, place, stable),
             (Self::Bounded(bounded), _) => bounded.apply(action, place, stable),
             (Self::Best(best), Action::Offer(value) | Action::Set(value)) => {
-                best.offer(kind.better(), value.clone(), place, stable);
+                best.offer(value.clone(), place, stable);
             }
             (Self::Set(set), Action::Set(value)) => set.replace(value.clone(), place, stable),
             (Self::Set(set), Action::Add(value)) => set.add(value.clone(), place, stable),

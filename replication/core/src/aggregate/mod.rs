@@ -40,6 +40,7 @@ mod repeats;
 mod selection;
 mod set;
 mod statement;
+mod steps;
 mod tag;
 #[cfg(test)]
 mod tests;

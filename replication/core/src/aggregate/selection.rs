@@ -118,10 +118,10 @@ impl Selection {
             (Some(ranges), Kind::List, Field::List(list)) => {
                 list.value_at(Indexes::read(ranges.first()?.first()?)?)
             }
-            (Some(paths), Kind::Document, field) => {
-                only(&field.value(kind), &Vec::from_iter(paths.iter().map(Vec::as_slice)))
-                    .unwrap_or_else(|| Json::Object(BTreeMap::new()))
+            (Some(paths), _, Field::Document(document)) => {
+                document.select(&Vec::from_iter(paths.iter().map(Vec::as_slice)))
             }
+            (None, _, Field::Document(document)) => document.select(&[&[]]),
             (None, Kind::Map(inner, _), Field::Map(map)) if self.top > 0 && kind.has_top() => {
                 map.top(inner, self.top)
             }
@@ -170,21 +170,6 @@ fn path(mut text: &str) -> Option<Path> {
         text = rest;
     }
     Some(path)
-}
-
-/// Returns what a value has at these sorted paths, within the objects that lead there.
-fn only(value: &Json, paths: &[&[String]]) -> Option<Json> {
-    if paths.first()?.is_empty() {
-        return Some(value.clone());
-    }
-    let member = |paths: &[&[String]]| {
-        let name = &paths[0][0];
-        let below = Vec::from_iter(paths.iter().map(|path| &path[1..]));
-        Some((name.clone(), only(value.get(name)?, &below)?))
-    };
-    let members: BTreeMap<_, _> =
-        paths.chunk_by(|one, next| one[0] == next[0]).filter_map(member).collect();
-    (!members.is_empty()).then_some(Json::Object(members))
 }
 
 impl Kind {

@@ -1,5 +1,6 @@
 //! Tags: identities of operations, and what an operation knows of others.
 
+use super::steps;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -72,6 +73,7 @@ impl Place<'_> {
     }
     /// Returns true if the region held the other operation when this one was made.
     pub(crate) fn held(&self, other: &Tag) -> bool {
+        steps::count();
         self.held.seq(&other.origin) >= other.seq || self.follows_in_event(other)
     }
     /// Returns true if the client that made this operation had seen the other one.

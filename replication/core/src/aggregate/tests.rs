@@ -4,6 +4,7 @@
 mod changes;
 mod counters;
 mod documents;
+mod growth;
 mod lists;
 mod merging;
 mod numbers;

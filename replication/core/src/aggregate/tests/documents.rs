@@ -64,6 +64,48 @@ fn a_selection_has_the_paths_that_exist() {
     assert_eq!(select(&["doc.f.g", "doc.ui.none"]), json!({}));
 }
 
+fn random_patch(rng: &mut SmallRng, depth: u32) -> Json {
+    let names = ["a", "b", "c"].into_iter().filter(|_| rng.random_bool(0.5)).collect::<Vec<_>>();
+    let mut change = || match rng.random_range(0..5) {
+        0 => Json::Null,
+        1 => json!([rng.random_range(0..99)]),
+        2..5 if depth > 0 => random_patch(rng, depth - 1),
+        _ => json!(rng.random_range(0..99)),
+    };
+    names.into_iter().map(|name| (name, change())).collect()
+}
+
+#[test]
+fn reads_between_patches_in_any_order_show_the_patches_in_their_own() {
+    for seed in 0..200 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut regions = Regions::new(json!({ "doc": "document" }));
+        regions.send("eu", patch(random_patch(&mut rng, 2)));
+        regions.heal();
+        for _ in 0..12 {
+            // Some are retries.
+            regions.identity = rng.random_range(2..30);
+            let clear = json!([{ "field": "doc", "do": "clear" }]);
+            let sent = if rng.random_bool(0.1) { clear } else { patch(random_patch(&mut rng, 2)) };
+            regions.send(["eu", "us"].choose(&mut rng).unwrap(), sent);
+        }
+        let definition = &regions.definition;
+        let mut part = Selection::default();
+        part.add(definition, "doc", &["a".into(), "b".into()]).unwrap();
+        let (own, others) = regions.log("eu");
+        let (mut state, stable) = (State::new(definition), cut(&[("eu", 1)]));
+        for one in own.into_iter().chain(others) {
+            state.apply(definition, &one.input(), &stable, &mut Origins::default()).unwrap();
+            state.settle(definition, &stable);
+            let whole = state.value(definition);
+            assert_eq!(state.select(definition, &Selection::default()), whole, "{seed}");
+            let found = whole["doc"].rounded().pointer("/a/b").cloned();
+            let wanted = found.map_or(json!({}), |found| json!({ "a": { "b": found } }));
+            assert_eq!(state.select(definition, &part)["doc"].rounded(), wanted, "{seed}");
+        }
+    }
+}
+
 #[test]
 fn two_equal_stocktakes_do_not_add_up() {
     let mut regions = Regions::new(json!({ "n": "pn-counter" }));
