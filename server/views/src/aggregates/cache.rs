@@ -19,8 +19,6 @@ use crate::read::View;
 
 /// Number of changed states that triggers a write. One batch then has room for them and for the progress.
 const DIRTY_MAX: usize = 4096;
-/// Most bytes of memory for the states of one definition.
-const CACHE_BYTES: usize = 64 * 1024 * 1024;
 /// Bytes of the largest state that is kept on disk.
 const KEPT_BYTES_MAX: usize = if cfg!(test) { 64 * 1024 } else { STATE_BYTES_MAX };
 /// Bytes of changed states that are worth a write at any time, and that each change adds to this.
@@ -71,7 +69,8 @@ pub(super) struct Cache<S> {
     bytes: usize,
     /// Bytes of states that are too large for the disk. They are included in `bytes`.
     pinned: usize,
-    dirty: usize,
+    /// Streams whose states have changed since they were written.
+    dirty: Vec<String>,
     /// Number of changes since the last write.
     changes: usize,
     uses: u64,
@@ -114,9 +113,9 @@ impl<S: Foldable> Cache<S> {
         let entries = BTreeMap::new();
         let bytes = 0;
         let pinned = 0;
-        let dirty = 0;
+        let dirty = Vec::new();
         let uses = 0;
-        let room = budget.part(CACHE_BYTES);
+        let room = budget.part(usize::MAX);
         let cache = Self {
             definition,
             prefix,
@@ -149,7 +148,7 @@ impl<S: Foldable> Cache<S> {
     /// Removes everything from memory.
     pub(super) fn clear(&mut self) {
         self.entries.clear();
-        (self.bytes, self.pinned, self.dirty) = (0, 0, 0);
+        (self.bytes, self.pinned, self.dirty) = (0, 0, Vec::new());
     }
 
     fn key(&self, what: u8, stream: &str) -> Vec<u8> {
@@ -241,7 +240,7 @@ impl<S: Foldable> Cache<S> {
         });
         let done = change(&mut cached.state, definition, origins);
         *uses += 1;
-        *dirty += usize::from(!cached.dirty);
+        dirty.extend((!cached.dirty).then(|| stream.to_owned()));
         cached.uncounted += event_bytes + CACHED_BYTES;
         if cached.uncounted > cached.bytes / 16 {
             recount(stream, cached, bytes, pinned);
@@ -273,23 +272,24 @@ impl<S: Foldable> Cache<S> {
 
     /// Returns true if it is time to write.
     pub(super) fn is_full(&self) -> bool {
-        self.dirty >= DIRTY_MAX || self.in_cache() > self.room.bytes()
+        self.dirty.len() >= DIRTY_MAX || !self.room.holds(self.in_cache())
     }
 
     /// Returns false if a write would cost far more than the changes have. A state is written whole.
     pub(super) fn is_worth_writing(&self) -> bool {
-        let dirty = self.entries.values().filter(|cached| cached.dirty).map(|cached| cached.bytes);
+        let dirty = self.dirty.iter().map(|stream| self.entries[stream].bytes);
         dirty.sum::<usize>() <= WORTH_BYTES + self.changes * CHANGE_BYTES
     }
 
     /// Writes the changed states together with `progress`, which says that every event before it is on disk.
     pub(super) fn write(&mut self, stable: &Context, progress: Bytes) -> Result<(), StateError> {
-        let mut changes = Vec::with_capacity(self.dirty + 1);
-        let mut written = Vec::with_capacity(self.dirty);
+        let mut changes = Vec::with_capacity(self.dirty.len() + 1);
         let mut whole = true;
         let state_key = self.key(STATE, "");
-        let Self { definition, entries, bytes, pinned, .. } = self;
-        for (stream, cached) in entries.iter_mut().filter(|(_, cached)| cached.dirty) {
+        let Self { definition, entries, bytes, pinned, dirty, .. } = self;
+        dirty.sort_unstable();
+        for stream in dirty.iter() {
+            let cached = entries.get_mut(stream).expect("a changed state stays in memory");
             cached.state.settle(definition, stable);
             recount(stream, cached, bytes, pinned);
             if cached.too_large_at.is_some() {
@@ -315,7 +315,6 @@ impl<S: Foldable> Cache<S> {
                 whole = false;
                 continue;
             }
-            written.push(stream.clone());
             let mut key = state_key.clone();
             key.put(stream.as_bytes());
             changes.push((key, Some(Bytes::from(encoded))));
@@ -323,11 +322,11 @@ impl<S: Foldable> Cache<S> {
         changes.push((self.key(PROGRESS, ""), whole.then_some(progress)));
         self.states.write(&changes)?;
         self.changes = 0;
-        for stream in written {
-            let Some(cached) = self.entries.get_mut(&stream) else { continue };
-            cached.dirty = false;
-            self.dirty -= 1;
-        }
+        self.dirty.retain(|stream| {
+            let cached = self.entries.get_mut(stream).expect("a changed state stays in memory");
+            cached.dirty = cached.too_large_at.is_some();
+            cached.dirty
+        });
         self.make_room();
         Ok(())
     }
@@ -383,7 +382,7 @@ impl<S: Foldable> Cache<S> {
     /// Frees a quarter of the cache if it is full. The states that were not used for the longest time go
     /// first; changed states stay until they are written.
     pub(super) fn make_room(&mut self) {
-        if self.in_cache() <= self.room.bytes() {
+        if self.room.holds(self.in_cache()) {
             return;
         }
         let large = self.large().map(|(stream, _)| stream);

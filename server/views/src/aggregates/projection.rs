@@ -309,6 +309,9 @@ impl Projection {
         folding.postponed += 1;
         if folding.postponed > POSTPONED_MAX || folding.cache.is_worth_writing() {
             folding.write(stable)?;
+        } else {
+            // Another cache may have begun to need the memory.
+            folding.cache.make_room();
         }
         drop(folding);
         self.settled.iter().try_for_each(Settled::flush)

@@ -62,7 +62,7 @@ impl Notes {
     ) -> Result<(), StateError> {
         self.bytes += memory(&note);
         self.bytes -= self.held.insert(key, (position, note)).map_or(0, |(_, old)| memory(&old));
-        if self.bytes <= self.room.get_or_insert_with(|| self.budget.part(MEMORY_MAX)).bytes() {
+        if self.room.get_or_insert_with(|| self.budget.part(MEMORY_MAX)).holds(self.bytes) {
             return Ok(());
         }
         self.on_disk_before = position + 1;

@@ -114,7 +114,7 @@ impl Recents {
 
     /// Returns true if memory is full.
     pub(super) fn is_full(&self) -> bool {
-        self.bytes > self.room.bytes()
+        !self.room.holds(self.bytes)
     }
 
     /// Moves the streams to disk that were not used for the longest time, until half of the memory is free.
