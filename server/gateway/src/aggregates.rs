@@ -7,6 +7,7 @@ mod feed;
 mod inserted;
 mod operating;
 mod reading;
+mod watch;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +22,17 @@ use anabranch_proto::convert::{beyond, invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_shard::Shard;
 use anabranch_views::aggregates::{AggregateError, Page, Parts};
-use anabranch_views::pace::Pace;
 use anabranch_views::read::Target;
 use bytes::Bytes;
 pub(crate) use defaults::check_losers_chosen;
-use futures_util::stream::{self, BoxStream};
+use futures_util::stream::BoxStream;
 pub(crate) use inserted::Insertions;
 use reading::{Reading, wire};
 use tokio::time::Instant;
 use tonic::Status;
 
 use self::conditions::Conditions;
+use self::watch::Watch;
 use super::page::page_size;
 use super::refusal::{of_aggregate, write_lost};
 use crate::admin::rules::in_each;
@@ -193,45 +194,7 @@ impl Aggregates {
         let pass = Arc::clone(&call.pass);
         let reading = self.reading(call, request).await?;
         let quotas = pass.subscription().map_err(refusal_status)?;
-        let aggregates = self.clone();
-        let moved = reading.shard.aggregates().moved();
-        let open = Some((reading, moved, Pace::new(WATCH_EVERY), None::<v1::Aggregate>));
-        let watch = stream::unfold(open, move |open| {
-            let aggregates = aggregates.clone();
-            async move {
-                let (reading, mut moved, mut pace, told) = open?;
-                loop {
-                    moved.borrow_and_update();
-                    let now = tokio::select! {
-                        biased;
-                        status = aggregates.gateway.clone().ended() => return Some((Err(status), None)),
-                        now = reading.get_with_room() => now,
-                    };
-                    let same = |told: &v1::Aggregate, now: &v1::Aggregate| {
-                        told.value == now.value
-                            && told.events == now.events
-                            && told.version == now.version
-                            && told.absent == now.absent
-                    };
-                    match aggregates.gateway.check_not_sealed().map_err(refusal_status).and(now) {
-                        Ok(now) if told.as_ref().is_some_and(|told| same(told, &now)) => {}
-                        Ok(now) => {
-                            let told = Some(now.clone());
-                            return Some((Ok(now), Some((reading, moved, pace, told))));
-                        }
-                        Err(status) => return Some((Err(status), None)),
-                    }
-                    tokio::select! {
-                        biased;
-                        _ = aggregates.gateway.clone().ended() => {}
-                        changed = moved.changed() => {
-                            changed.ok()?;
-                            pace.turn().await;
-                        }
-                    }
-                }
-            }
-        });
+        let watch = Watch::of(self.gateway.clone(), reading).answers();
         Ok(self.gateway.while_allowed(pass, quotas, watch))
     }
 

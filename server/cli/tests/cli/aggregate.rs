@@ -2,6 +2,7 @@
 
 mod meaning;
 mod numbers;
+mod watching;
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Output, Stdio};

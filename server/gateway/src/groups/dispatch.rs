@@ -6,6 +6,8 @@ mod failures;
 mod receipts;
 mod scanning;
 
+use anabranch_views::moved::Moved;
+use anabranch_views::read::View;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -110,9 +112,18 @@ impl Groups {
             shard.tidy_group(name, &mut *claim.running.tidier.lock().await).await;
         }
         let mut applied = shard.state().applied();
+        let mut named =
+            claim.with(|_, _, group| group.settings().category.clone()).map(|category| {
+                let listeners = shard.state().listeners();
+                let watches = || {
+                    Moved::from_iter([listeners.of_category(&category), listeners.of_group(name)])
+                };
+                (!category.is_empty()).then(watches)
+            })?;
         let mut leadership = shard.raft().leadership();
         loop {
             applied.borrow_and_update();
+            named.iter_mut().for_each(Moved::mark_seen);
             claim.sweep().await?;
             let is_end = claim.read(request.credits).await?;
             claim.note_gap().await;
@@ -130,9 +141,16 @@ impl Groups {
                 return Ok(taken);
             }
             if is_end && !has_dropped {
+                // Anything else that concerns the group can wait for the member's next request.
+                let changed = async {
+                    match &mut named {
+                        Some(named) => named.changed().await,
+                        None => applied.changed().await,
+                    }
+                };
                 tokio::select! {
                     biased;
-                    Ok(()) = applied.changed() => {}
+                    Ok(()) = changed => {}
                     Ok(()) = leadership.changed() => {}
                     () = sleep_until(until.min(claim.running.began + due)) => {}
                 }

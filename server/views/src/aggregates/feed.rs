@@ -3,6 +3,7 @@
 //! It keeps no state. The log says which streams have changed since a place ([`touched`](super::touched)), and the
 //! projection has their values. A value may contain later events than its round. Those are reported again.
 
+use crate::moved::Moved;
 use std::collections::BTreeSet;
 
 use anabranch_base::env::Awaited;
@@ -34,6 +35,23 @@ pub fn causes(name: &str) -> Vec<Target> {
 }
 
 impl<V: View> Aggregates<V> {
+    /// Returns watches that change with each event that can change the aggregate of a stream.
+    pub fn causes_of(&self, stream: &str) -> Moved<()> {
+        let (listeners, name) = (self.view.listeners(), category(stream));
+        let watch = |cause| match cause {
+            Target::Category(own) if own == name => listeners.of_stream(stream),
+            Target::Category(name) => listeners.of_category(&name),
+            Target::Stream(name) => listeners.of_stream(&name),
+            other => unreachable!("{other:?} is not a cause"),
+        };
+        causes(name).into_iter().map(watch).collect()
+    }
+
+    /// Returns true while the aggregates of a newer definition are being built.
+    pub fn is_building(&self, category: &str) -> bool {
+        self.board.building(category).is_some()
+    }
+
     /// Returns the next aggregates of the round at `place`, or of a new round, and the place with that round. The caller moves
     /// the place past the aggregates that it delivers.
     ///

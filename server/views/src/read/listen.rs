@@ -12,7 +12,7 @@ use std::sync::Arc;
 use anabranch_core::event::category;
 use anabranch_core::order::Finality;
 use anabranch_core::query::Item;
-use anabranch_core::{Command, EventRef, Stamp};
+use anabranch_core::{Command, EventRef, Stamp, groups};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -37,6 +37,8 @@ pub struct Listeners(Mutex<Board>);
 struct Board {
     streams: Bells,
     tags: Bells,
+    /// Consumer groups, by name. Each has several streams.
+    groups: Bells,
     categories: Names,
     kinds: Names,
     /// Watches that close when the final part may have reached a place.
@@ -81,8 +83,9 @@ impl Listeners {
     /// Wakes those who wait for a batch of commands. Call it for each batch, once the [`View`] shows it.
     pub fn wake<'a>(&self, commands: impl Iterator<Item = &'a Command>, finality: Arc<Finality>) {
         let mut board = self.0.lock();
-        let Board { streams, tags, categories, kinds, .. } = &*board;
-        if !(streams.is_empty() && tags.is_empty() && categories.is_idle() && kinds.is_idle()) {
+        let Board { streams, tags, groups, categories, kinds, .. } = &*board;
+        let has_bells = [streams, tags, groups].iter().any(|bells| !bells.is_empty());
+        if has_bells || !categories.is_idle() || !kinds.is_idle() {
             board.ring(&mut { commands });
         }
         while let Some(first) = board.places.first_entry()
@@ -98,6 +101,7 @@ impl Listeners {
         let mut board = self.0.lock();
         board.streams.ring_all();
         board.tags.ring_all();
+        board.groups.ring_all();
         for names in [&board.categories, &board.kinds] {
             names.bells.ring_all();
             names.new.send_replace(());
@@ -109,6 +113,16 @@ impl Listeners {
     /// Returns a watch that changes with each batch that has an event of the stream.
     pub fn of_stream(&self, stream: &str) -> watch::Receiver<()> {
         self.0.lock().streams.listen(stream)
+    }
+
+    /// Does the same for a category.
+    pub fn of_category(&self, category: &str) -> watch::Receiver<()> {
+        self.0.lock().categories.bells.listen(category)
+    }
+
+    /// Does the same for the records of a consumer group.
+    pub fn of_group(&self, group: &str) -> watch::Receiver<()> {
+        self.0.lock().groups.listen(group)
     }
 
     /// Returns a watch that closes when events at `place` may be final. `None` if they may be final already.
@@ -125,7 +139,7 @@ impl Listeners {
     fn of_name(&self, name: &Name) -> Vec<watch::Receiver<()>> {
         match name {
             Name::Stream(name) => vec![self.of_stream(name)],
-            Name::Category(name) => vec![self.0.lock().categories.bells.listen(name)],
+            Name::Category(name) => vec![self.of_category(name)],
             Name::Kind(name) => vec![self.0.lock().kinds.bells.listen(name)],
             Name::Categories(test) => self.of_test(test, |board| &mut board.categories),
             Name::Kinds(test) => self.of_test(test, |board| &mut board.kinds),
@@ -167,6 +181,7 @@ impl Board {
     fn ring(&mut self, commands: &mut dyn Iterator<Item = &Command>) {
         self.streams.begin_round();
         self.tags.begin_round();
+        self.groups.begin_round();
         self.categories.bells.begin_round();
         self.kinds.bells.begin_round();
         let alike = |a: &EventRef<'_>, b: &EventRef<'_>| (a.stream, a.kind) == (b.stream, b.kind);
@@ -176,6 +191,9 @@ impl Board {
                 self.streams.ring(events[0].stream);
                 self.categories.ring(category(events[0].stream));
                 self.kinds.ring(events[0].kind);
+                if let Some(group) = groups::name_in(events[0].stream) {
+                    self.groups.ring(group);
+                }
                 if !self.tags.is_empty() {
                     events.iter().flat_map(EventRef::tags).for_each(|tag| self.tags.ring(tag));
                 }

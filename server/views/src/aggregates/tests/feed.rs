@@ -211,3 +211,13 @@ async fn a_deletion_whose_record_is_purged_is_still_reported() {
     copy.check(&mut kept, "after the purge").await;
     assert_eq!(copy.rows.len(), 97);
 }
+
+#[test]
+fn only_its_own_stream_wakes_a_watcher() {
+    let site = Site::new("eu", &["eu"], 4);
+    let causes = Kept::new(&site).aggregates().causes_of("file-1");
+    site.append(1, vec![vec![change("file-2", 1, 0, "ada"), event("note-1", "Noted", 1)]]);
+    assert!(!causes.has_changed());
+    site.append(2, vec![vec![change("file-1", 1, 0, "ada")]]);
+    assert!(causes.has_changed());
+}
