@@ -13,6 +13,7 @@ mod space;
 mod steady;
 mod store;
 mod timers;
+mod waiting;
 
 use std::path::{Path, PathBuf};
 
@@ -108,6 +109,14 @@ enum Case {
     List,
     /// CPU to read one key of a map and its top ten, by keys
     Map,
+    /// CPU of an append and a read of each type of field, by the events that another region lacks
+    Down,
+    /// CPU to merge the events of a region that returns, by the events on each side
+    Healing,
+    /// CPU to change one key of a map, by maps of 500 keys
+    Maps,
+    /// CPU of an append, by the subscribers, watchers or groups that wait for other events
+    Idle,
     /// Memory for queries of large aggregates, by queries at once
     Queries,
     /// Memory and time to start, by aggregates
@@ -145,6 +154,9 @@ impl Case {
             Self::Appends => ("events", &[1_000_000]),
             Self::List => ("elements", &[1_000, 100_000]),
             Self::Map => ("keys", &[1_000, 100_000]),
+            Self::Down | Self::Healing => ("events", &[3_000, 30_000]),
+            Self::Maps => ("maps", &[100, 1_000]),
+            Self::Idle => ("clients", &[30, 300]),
             Self::Queries => ("queries", &[60]),
             Self::Aggregates => ("aggregates", &[1_000_000, 5_000_000]),
             Self::Feed => ("aggregates", &[10_000, 1_000_000]),
@@ -168,6 +180,10 @@ impl Case {
             Self::Appends => load::appends(args, launch, size).await,
             Self::List => aggregates::list(args, launch, size).await,
             Self::Map => aggregates::map(args, launch, size).await,
+            Self::Down => waiting::down(args, launch, size).await,
+            Self::Healing => waiting::healing(args, launch, size).await,
+            Self::Maps => waiting::maps(args, launch, size).await,
+            Self::Idle => waiting::idle(args, launch, size).await,
             Self::Queries => aggregates::queries(args, launch, size).await,
             Self::Aggregates => aggregates::many(args, launch, size).await,
             Self::Feed => aggregates::feed(args, launch, size).await,

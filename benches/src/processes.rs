@@ -265,13 +265,13 @@ impl Processes {
         Ok(region * each + node)
     }
 
-    /// Returns the ids of the nodes' processes, in the order of the nodes.
+    /// Returns the ids of the processes that were not stopped, in the order of the nodes.
     ///
     /// # Errors
-    /// A node has already ended and was waited for.
+    /// The first node has already ended and was waited for.
     pub fn pids(&self) -> anyhow::Result<Vec<u32>> {
-        let id = |node: &Node| Ok(node.process.as_ref().context("a node has ended")?.0.id());
-        self.nodes.iter().map(id).collect()
+        self.nodes[0].process.as_ref().context("the first node has ended")?;
+        Ok(self.nodes.iter().filter_map(|node| Some(node.process.as_ref()?.0.id())).collect())
     }
 }
 

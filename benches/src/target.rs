@@ -231,7 +231,7 @@ impl Target {
     /// Returns the ids of the nodes' processes, or none if the nodes are not separate processes.
     ///
     /// # Errors
-    /// A node has ended.
+    /// The first node has ended.
     pub fn pids(&self) -> anyhow::Result<Vec<u32>> {
         match &self.nodes {
             Nodes::Apart(processes) => processes.pids(),

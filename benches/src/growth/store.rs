@@ -39,8 +39,13 @@ pub struct Store {
 
 impl Store {
     pub async fn start(args: &GrowthArgs, launch: Launch) -> anyhow::Result<Self> {
+        Self::among(1, args, launch).await
+    }
+
+    /// Starts several regions of one node. The store is the first one.
+    pub async fn among(regions: usize, args: &GrowthArgs, launch: Launch) -> anyhow::Result<Self> {
         let folder = scratch(args.data.as_deref())?;
-        let mut target = Target::launch(1, 1, folder.path(), launch)?;
+        let mut target = Target::launch(regions, 1, folder.path(), launch)?;
         target.ready().await?;
         let data = target.processes()?.data(NODE)?.to_owned();
         Ok(Self { client: target.client(0)?, target, data, _folder: folder })
