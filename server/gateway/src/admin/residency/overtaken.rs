@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use anabranch_core::residency::{Holders, Rule, Rules};
+use anabranch_core::event::category;
+use anabranch_core::names::Categories;
+use anabranch_core::residency::{Rule, Rules};
 use anabranch_core::{Context, Dot, Region, Seq, timer};
 use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_shard::{Shard, ShardState};
@@ -41,10 +43,8 @@ fn find(
     checked: Option<Context>,
 ) -> Result<Option<PlacedEvent>, StoreError> {
     let rules = state.region(|region| region.residency().clone());
-    let holders = rule.holders.as_ref().filter(|ours| rules.named(&rule.category) == Some(*ours));
-    let Some((holders, set)) = holders.zip(rules.changed_by(&rule.category)) else {
-        return Ok(None);
-    };
+    let is_set = rules.named(&rule.category) == rule.holders.as_ref();
+    let Some(set) = rules.changed_by(&rule.category).filter(|_| is_set) else { return Ok(None) };
     let Some(checked) = checked.map_or_else(|| events_before(state, set), |it| Ok(Some(it)))?
     else {
         return Ok(None);
@@ -58,7 +58,7 @@ fn find(
                 if one.held().covers_dot(set) {
                     continue 'origins;
                 }
-                if state.region(|region| has_escaped(region, &rules, holders, &one)) {
+                if state.region(|region| has_escaped(region, &rules, &rule.category, &one)) {
                     return Ok(Some(one));
                 }
             }
@@ -73,11 +73,13 @@ fn events_before(state: &ShardState, event: &Dot) -> Result<Option<Context>, Sto
     Ok(found.iter().flat_map(|slice| slice.events()).next().map(|one| one.held()))
 }
 
-fn has_escaped(region: &Region, rules: &Rules, holders: &Holders, one: &PlacedEvent) -> bool {
+/// Returns true if the rule `name` covers an event, and its payload is not kept to the holders.
+fn has_escaped(region: &Region, rules: &Rules, name: &str, one: &PlacedEvent) -> bool {
     let stream = timer::target_of(&one.event.stream);
+    let is_kept = |holders| one.event.holders().is_some_and(|has| has.is_within(holders));
     (one.event.is_withheld() || !one.event.payload.is_empty())
         && !stream.starts_with('$')
-        && rules.holders(stream) == Some(holders)
-        && !one.event.holders().is_some_and(|has| has.is_within(holders))
+        && Categories::of(name).has(category(stream))
+        && !rules.holders(stream).is_none_or(is_kept)
         && !counts_partitions(region, stream)
 }
