@@ -18,7 +18,7 @@ async fn shows(watch: &mut Aggregates, field: &str, wanted: Value) {
 }
 
 #[tokio::test]
-async fn a_watcher_sees_finality_a_truncation_and_a_forgotten_subject() {
+async fn a_watcher_sees_finality_a_forgotten_subject_and_an_expiry() {
     let (_dir, mut regions, link) = two_linked_regions_down();
     regions.iter().for_each(set_master_key);
     start_linked(&mut regions);
@@ -43,8 +43,8 @@ async fn a_watcher_sees_finality_a_truncation_and_a_forgotten_subject() {
     shows(&mut watch, "turns", json!({ "settled": 3, "tentative": 3 })).await;
 
     agree(eu);
-    client.truncate("till-1", 1).await.unwrap();
-    shows(&mut watch, "sum", json!(110)).await;
     at(eu, "forget ada");
-    shows(&mut watch, "sum", json!(100)).await;
+    shows(&mut watch, "sum", json!(101)).await;
+    at(eu, "retention set --category till --max-idle 1s --yes");
+    shows(&mut watch, "sum", json!(0)).await;
 }
