@@ -117,7 +117,7 @@ def a_restore_skips_no_event_that_was_not_final(_: World) -> str:
 
 
 def the_offsets_of_a_log_topic_jump_at_a_restore(_: World) -> str:
-    with Restorable(21380, "jumps", sizes={"eu": 1}) as cluster:
+    with Restorable(21392, "jumps", sizes={"eu": 1}) as cluster:
         cluster.start("eu")
         eu = Region(cluster, "eu")
         eu.create("audit")
