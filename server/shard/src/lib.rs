@@ -38,7 +38,7 @@ use anabranch_views::aggregates::Aggregates;
 use anabranch_views::conflicts::Conflicts;
 use anabranch_views::timers::Timers;
 pub use apply::base::{Arrival, Arrived, Base};
-pub use apply::copies::find_in_open_copies;
+pub use apply::copies::{find_in_open_copies, named_by};
 pub use apply::machine::{saved_state, withheld_on_disk};
 pub use apply::missing_payloads::Incomplete;
 pub use apply::siblings::Siblings;

@@ -82,20 +82,26 @@ async fn a_rule_is_not_confirmed_over_a_payload_that_a_cut_off_region_has_writte
     let client = client("eu", &eu);
     agree(&eu);
     link.cut();
-    for category in ["patient", "visit"] {
+    for category in ["patient", "visit", "open", "ward*"] {
         let set = client.set_residency(category, ["us"]).await;
         assert!(matches!(&set, Err(ResidencyError::Unknown(why)) if names_us(why)), "{set:?}");
     }
-    at(&us, r#"append patient-1 Named --data "Ada""#);
+    for words in ["patient-1", "patient-2", "ward7-1", "open-1 --prepare open"] {
+        let (stream, more) = words.split_once(' ').unwrap_or((words, ""));
+        at(&us, format!(r#"append {stream} Named --data "Ada" {more}"#).trim_end());
+    }
     link.heal();
     agree(&eu);
     at(&us, r#"append visit-1 Came --data "Ada""#);
 
-    refused(&eu, "residency set patient us", "us has written to patient-1 before it got the rule");
+    refused(&eu, "residency set open us", "us has written to open-1 before it got the rule");
+    refused(&eu, "residency set ward7 us", "us has written to ward7-1 before");
+    refused(&eu, "residency set patient us", "to patient-1, us has written to patient-2 before");
+    assert_eq!(client.delete("patient-1").await.unwrap().regions, 2);
+    refused(&eu, "residency set patient us", "but us has written to patient-2 before");
     at(&eu, "residency set visit us");
     at(&eu, "residency set patient us --keep-existing");
     at(&eu, "residency set patient us");
-    assert_eq!(client.delete("patient-1").await.unwrap().regions, 2);
 }
 
 #[test]

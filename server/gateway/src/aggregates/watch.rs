@@ -113,4 +113,5 @@ fn is_same(told: &v1::Aggregate, now: &v1::Aggregate) -> bool {
         && told.events == now.events
         && told.version == now.version
         && told.absent == now.absent
+        && told.ordered == now.ordered
 }
