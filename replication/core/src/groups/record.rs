@@ -13,13 +13,14 @@ use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::Event;
 use crate::id::{Dot, Origin, RegionName, Seq};
-use crate::limits::Limits;
 use crate::stamp::Stamp;
 
 /// Longest name of a group, in bytes.
 pub const NAME_BYTES: usize = 100;
 
 const PREFIX: &str = "$group-";
+/// Bytes of the longest name of a stream.
+const STREAM_BYTES: usize = 512;
 const VERSION: u8 = 1;
 /// Bytes that are enough for most encoded receipts.
 const RECEIPT_BYTES: usize = 64;
@@ -374,7 +375,7 @@ fn get_change(kind: &str, reader: &mut Reader) -> Result<Change, DecodeError> {
         })),
         GAP_FOUND => Ok(Change::Gap {
             deleted: Stamp(reader.u64("stamp")?),
-            stream: first(&get_text(reader)?, Limits::DEFAULT.name_bytes).to_owned(),
+            stream: first(&get_text(reader)?, STREAM_BYTES).to_owned(),
         }),
         GAP_ACCEPTED => Ok(Change::AcceptGap),
         _ => Err(DecodeError::Text { what: "type of a record" }),
