@@ -147,26 +147,25 @@ impl Appends {
     #[anabranch_base::boxed]
     pub async fn submit(&self, call: Call, append: Append) -> Result<Appended, Failed> {
         let span = self.gateway.traces().begin("append", append.trace);
-        let appending = async {
-            let to = destination(&append.submission, call.shard, self.gateway.shards().count())?;
-            let confirmation = self.confirmation_of(&call, &append);
-            let mut appended = match to {
-                Destination::One(shard) => self.admit(shard, call, append, span.as_ref()).await?,
-                Destination::Every => {
-                    Box::pin(self.append_to_every_shard(call, append, span.as_ref())).await?
-                }
-            };
-            let Some(confirmation) = confirmation else { return Ok(appended) };
+        let confirmation = self.confirmation_of(&call, &append);
+        let to = destination(&append.submission, call.shard, self.gateway.shards().count());
+        // Each nested block would hold the append once more, and this future is copied for every append.
+        let mut result = match &to {
+            Ok(Destination::One(shard)) => self.admit(*shard, &call, append, span.as_ref()).await,
+            Ok(Destination::Every) => {
+                Box::pin(self.append_to_every_shard(&call, append, span.as_ref())).await
+            }
+            Err(wrong) => Err(wrong.clone().into()),
+        };
+        if let (Some(confirmation), Ok(to), Ok(appended)) = (confirmation, to, &mut result) {
             match self.await_in_force(confirmation, to, &appended.token.context).await {
                 Ok(reached) => appended.regions = appended.regions.max(reached),
                 Err(why) => {
-                    let appended = Box::new(Appended { regions: why.reached, ..appended });
-                    return Err(AppendError::Unconfirmed { why, appended }.into());
+                    let appended = Box::new(Appended { regions: why.reached, ..appended.clone() });
+                    result = Err(AppendError::Unconfirmed { why, appended }.into());
                 }
             }
-            Ok(appended)
-        };
-        let result: Result<_, Failed> = appending.await;
+        }
         if let Some(span) = &span {
             trace_outcome(span, &result);
         }
@@ -176,20 +175,20 @@ impl Appends {
     /// Appends a change of a rule to each shard. The first shard checks the expectations, and gives the answer.
     async fn append_to_every_shard(
         &self,
-        call: Call,
+        call: &Call,
         mut append: Append,
         span: Option<&Span>,
     ) -> Result<Appended, Failed> {
         let began = Instant::now();
         let within = call.within.unwrap_or(self.gateway.settings().append_within);
-        let mut first = self.admit(ShardId(0), call.clone(), append.clone(), span).await?;
+        let mut first = self.admit(ShardId(0), call, append.clone(), span).await?;
         append.submission.expectations.clear();
         // So each copy is stamped after the original.
         append.seen.merge(&first.token.context);
         for shard in self.gateway.shards().of_rules().skip(1).map(Shard::id) {
             let call =
                 Call { within: Some(within.saturating_sub(began.elapsed())), ..call.clone() };
-            let copy = self.admit(shard, call, append.clone(), span).await.map_err(|failed| {
+            let copy = self.admit(shard, &call, append.clone(), span).await.map_err(|failed| {
                 AppendError::lost(in_some_shards(shard, &failed.error.to_string()), began.elapsed())
             })?;
             first.token.context.merge(&copy.token.context);
@@ -200,7 +199,7 @@ impl Appends {
     async fn admit(
         &self,
         shard: ShardId,
-        call: Call,
+        call: &Call,
         mut append: Append,
         span: Option<&Span>,
     ) -> Result<Appended, Failed> {
@@ -222,7 +221,7 @@ impl Appends {
         let audited = if call.is_checked {
             Vec::new()
         } else {
-            self.gateway.access().permit(shard, &call, &append, deadline).await?
+            self.gateway.access().permit(shard, call, &append, deadline).await?
         };
         let (is_leader, leader) = {
             let watch = shard.raft().leadership();
@@ -232,22 +231,17 @@ impl Appends {
         };
         let mut result = match leader {
             _ if is_leader => {
-                let as_leader = async {
-                    let _in_flight = call
-                        .charge(
-                            self.gateway.shards(),
-                            shard,
-                            &append.submission.request.events,
-                            checked.bytes,
-                        )
-                        .await?;
-                    let admitted = Admitted { began, deadline, call: &call, held, span };
-                    self.append_here(shard, append, admitted).await
-                };
-                as_leader.await
+                let events = &append.submission.request.events;
+                match call.charge(self.gateway.shards(), shard, events, checked.bytes).await {
+                    Ok(_in_flight) => {
+                        let admitted = Admitted { began, deadline, call, held, span };
+                        self.append_here(shard, append, admitted).await
+                    }
+                    Err(refusal) => Err(refusal.into()),
+                }
             }
             Some(leader) if !call.is_forwarded => {
-                Box::pin(self.gateway.append_there(shard, &leader, append, &call, deadline)).await
+                Box::pin(self.gateway.append_there(shard, &leader, append, call, deadline)).await
             }
             Some(leader) => Err(Refusal::NotLeader { leader }.into()),
             None => {
