@@ -39,7 +39,9 @@ module.exports = async function checkContract(binary, work, port) {
   // A subscription has no end to wait for.
   const options = `--url ${url} --exclude-path-regex /follow$ --checks all --exclude-checks ${NOT_CHECKED} ` +
     `--phases ${process.env.PHASES ?? "examples,fuzzing"} --max-examples ${process.env.EXAMPLES ?? 10} ` +
-    "--generation-deterministic --suppress-health-check all --request-timeout 60";
+    "--generation-deterministic --suppress-health-check all --request-timeout 60 " +
+    // A read may poll for 30 s.
+    "--max-response-time 60";
   const checking = run(`${work}/venv/bin/schemathesis`, ["run", `${url}/v1/openapi.yaml`, ...options.split(" ")], { cwd: work, env: {} });
   process.once("exit", () => checking.child.kill("SIGKILL"));
   const { stdout } = await checking.catch((error) => assert.fail(`${error.message}${error.stdout}`));

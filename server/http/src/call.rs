@@ -6,7 +6,7 @@ use anabranch_base::admission::Held;
 use anabranch_base::traces::TraceParent;
 use anabranch_gateway::entry::is_linearizable;
 use anabranch_gateway::{self as gateway, Gateway, Pass};
-use anabranch_proto::convert::TRACEPARENT;
+use anabranch_proto::convert::{LINEARIZABLE, TRACEPARENT};
 use axum::extract::FromRequestParts;
 use axum::http::{HeaderMap, StatusCode, request};
 use bytes::Bytes;
@@ -96,6 +96,10 @@ impl Call {
         self.query.finish()?;
         // From here on, the gateway counts the memory of the request.
         self.body = Bytes::new();
+        let is_boolean = |word: &str| word.to_ascii_lowercase().parse::<bool>().is_ok();
+        if self.headers.get(LINEARIZABLE).is_some_and(|word| !word.to_str().is_ok_and(is_boolean)) {
+            return Err(Failure::invalid("Anabranch-Linearizable", "must be true or false"));
+        }
         let trace =
             self.headers.get(TRACEPARENT).and_then(|it| TraceParent::parse(it.to_str().ok()?));
         let call = gateway::Call { trace, ..gateway::Call::new(Arc::clone(&self.pass), None) };
