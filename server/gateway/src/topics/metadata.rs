@@ -77,7 +77,7 @@ impl std::fmt::Display for Broker {
 }
 
 impl Session {
-    /// Does the same as [`Kafka::partitions`], on a thread that may wait.
+    /// Does the same as [`Topics::partitions`], on a thread that may wait.
     pub(super) async fn partitions(
         &self,
         topic: &str,

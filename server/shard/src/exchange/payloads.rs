@@ -11,7 +11,7 @@
 //! neighbours for the votes that they hold. For the same reason, a waiver is not an event.
 //!
 //! A receipt does not say that a region has the payloads. An append with `regions = n` asks the holders ([`confirm`]).
-//! Each node lists the payloads that it went on without ([`missing`]). Before a holder is sealed, the others are asked for
+//! Each node lists the payloads that it went on without ([`crate::apply::missing_payloads`]). Before a holder is sealed, the others are asked for
 //! that list ([`incomplete`]).
 
 mod confirm;
