@@ -265,13 +265,18 @@ impl Processes {
         Ok(region * each + node)
     }
 
-    /// Returns the ids of the processes that were not stopped, in the order of the nodes.
+    /// Returns the ids of the nodes' processes, in the order of the nodes.
     ///
     /// # Errors
-    /// The first node has already ended and was waited for.
+    /// A node has already ended and was waited for.
     pub fn pids(&self) -> anyhow::Result<Vec<u32>> {
-        self.nodes[0].process.as_ref().context("the first node has ended")?;
-        Ok(self.nodes.iter().filter_map(|node| Some(node.process.as_ref()?.0.id())).collect())
+        let id = |node: &Node| Ok(node.process.as_ref().context("a node has ended")?.0.id());
+        self.nodes.iter().map(id).collect()
+    }
+
+    /// Returns the id of the first node's process, unless it has ended. Other nodes may be down.
+    pub fn first_pid(&self) -> Option<u32> {
+        Some(self.nodes.first()?.process.as_ref()?.0.id())
     }
 }
 

@@ -228,10 +228,18 @@ impl Target {
         }
     }
 
+    /// Returns the id of the first node's process, if it runs as a separate one.
+    pub fn first_pid(&self) -> Option<u32> {
+        match &self.nodes {
+            Nodes::Apart(processes) => processes.first_pid(),
+            Nodes::Here(_) | Nodes::Given => None,
+        }
+    }
+
     /// Returns the ids of the nodes' processes, or none if the nodes are not separate processes.
     ///
     /// # Errors
-    /// The first node has ended.
+    /// A node has ended.
     pub fn pids(&self) -> anyhow::Result<Vec<u32>> {
         match &self.nodes {
             Nodes::Apart(processes) => processes.pids(),

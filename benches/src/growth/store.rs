@@ -134,7 +134,7 @@ impl Store {
     }
 
     fn pid(&self) -> anyhow::Result<String> {
-        Ok(self.target.pids()?[0].to_string())
+        Ok(self.target.first_pid().context("the node has ended")?.to_string())
     }
 
     /// Returns the length of each segment in the snapshot.
