@@ -148,9 +148,9 @@ async fn errors_of_reads_name_the_problem() {
     let ReadError::NoDefinition { category } = &error else { panic!("{error}") };
     assert_eq!(category, "stock");
 
-    answer(Err(invalid("session_token", "is no token")));
+    answer(Err(invalid("session_token", "is not a token")));
     let error = client.aggregate("stock-1").get().await.unwrap_err();
-    assert_eq!(error.to_string(), "session_token: is no token");
+    assert_eq!(error.to_string(), "session_token: is not a token");
 
     let held = json!({ "n": 1, "tags": ["a"] });
     answer(Ok(aggregate(held.clone(), 1)));

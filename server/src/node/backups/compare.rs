@@ -187,7 +187,7 @@ impl Comparison<'_> {
 pub(super) async fn limit_the_wait(shard: Shard) {
     let mut since = Instant::now();
     while shard.backup_check() == BackupCheck::Pending {
-        if shard.why_not_healthy().is_some() && !shard.raft().leadership().borrow().ready {
+        if shard.why_not_healthy().is_some() && !shard.leads() {
             since = Instant::now();
         } else if since.elapsed() >= PATIENCE && shard.end_wait_for_backup() {
             tracing::warn!(shard = %shard.id(),
